@@ -1,6 +1,6 @@
 //! The tracking IDs that events carry, and the state of a file that follows from its events.
 
-use argosy_model::catalog::{ObjectId, StoragePath, TenantSet};
+use argosy_model::catalog::{Kind, ObjectId, StoragePath, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::crypto::{random, sha256};
@@ -61,6 +61,24 @@ impl Tracking {
     /// Returns whether both were derived from the same identity, at any time.
     pub fn is_derived_like(&self, other: &Self) -> bool {
         self.id.get(8..) == other.id.get(8..)
+    }
+
+    /// Returns the partners that have sent the file or what it was made from, however many transfers lie in between.
+    /// Enabled ones may be missing.
+    pub async fn sending_partners(&self, tracker: &dyn Tracker, view: &View) -> Vec<ObjectId> {
+        // Avoid the index for a file from one of our accounts, unless a disabled partner's AS2 messages arrive there.
+        if let Some(account) = self.sender.as_deref().and_then(|name| view.account(name))
+            && self.sender_id.is_none_or(|id| id == account.id)
+            && !view.partners.suspended().any(|partner| {
+                let as2 = partner.spec.as2.as_ref();
+                as2.is_some_and(|as2| as2.receive.account.as_deref() == Some(&account.name))
+            })
+        {
+            let partner = view.partner_of(Kind::Account, account.name.as_str());
+            return Vec::from_iter(partner.map(|partner| partner.id));
+        }
+
+        tracker.sending_partners(vec![self.id.clone()]).await
     }
 }
 
@@ -141,6 +159,9 @@ pub trait Tracker: Send + Sync {
 
     /// Returns the file `id`, with everything that this node has recorded so far.
     async fn file(&self, id: &str) -> Option<TrackedFile>;
+
+    /// Returns the partners that have sent the files `ids`, or the files from which these archives and markers were made.
+    async fn sending_partners(&self, ids: Vec<String>) -> Vec<ObjectId>;
 }
 
 /// The state of a file, or of its delivery to one destination. The most urgent comes first.
@@ -209,9 +230,6 @@ pub struct TrackedFile {
     /// The ID of that account. It is known only within a node.
     #[serde(skip)]
     pub sender_id: Option<ObjectId>,
-    /// The ID of the partner from which it came. It is known only within a node.
-    #[serde(skip)]
-    pub sending_partner: Option<ObjectId>,
     /// The tenants whose accounts or transfers have handled it.
     #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
     pub tenants: TenantSet,

@@ -94,7 +94,7 @@ pub struct TransferredFile {
     /// Whether an administrator has asked to send the file again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub resend: bool,
-    /// For the archive of a batch: the tracking IDs of the files in it.
+    /// For the archive or the marker of a batch: the tracking IDs of its files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<String>,
     /// The other transfers that select `target`.

@@ -127,3 +127,67 @@ fn message_of_a_disabled_partner_is_refused_until_it_is_enabled() {
     assert_eq!(exchange.post(&id, 0), 200);
     exchange.collect("order.edi", b"content");
 }
+
+/// Runs `partner VERB` for the partner of `exchange`.
+#[track_caller]
+fn change_partner(exchange: &Exchange<'_>, verb: &str) {
+    let line = format!("partner {verb} {} --wait", exchange.transfer.name);
+    exchange.transfer.cluster.cli(0, &words(&line), b"").assert_ok();
+}
+
+#[test]
+fn receipt_for_a_disabled_partner_is_kept_until_it_is_enabled() {
+    let cluster = shared_cluster();
+    let mut exchange = Exchange::new(&cluster);
+    let mut control = Exchange::new(&cluster);
+    let owe_receipt = |exchange: &mut Exchange<'_>| {
+        exchange.peer.call("behave", json!({"behavior": "refuse-receipts"}));
+        let id = exchange
+            .peer
+            .build("order.edi", b"content", json!({"mdn_mode": "ASYNC"}));
+        assert_eq!(exchange.post(&id, 0), 200);
+        exchange.peer.call("await_gate", json!({}));
+        id
+    };
+
+    let id = owe_receipt(&mut exchange);
+    change_partner(&exchange, "disable");
+    exchange.peer.call("behave", json!({"behavior": ""}));
+
+    // The receipt of another partner fails later, and is repeated in the meantime.
+    let control_id = owe_receipt(&mut control);
+    control.peer.call("behave", json!({"behavior": ""}));
+    control.peer.await_receipt(&control_id);
+    assert!(!exchange.peer.call("receipt", json!({"id": id})).is_object());
+
+    change_partner(&exchange, "enable");
+    assert_eq!(exchange.peer.await_receipt(&id)["disposition"], "processed");
+}
+
+#[test]
+fn receipt_of_a_disabled_partner_is_accepted_and_nothing_is_sent_again() {
+    let cluster = shared_cluster();
+    let mut exchange = Exchange::new(&cluster);
+    exchange.put(json!({"send": {"receipt_url": exchange.url(0), "receipt_timeout": "1h"}}));
+    exchange.peer.call("behave", json!({"behavior": "before-receipt"}));
+    exchange.transfer.upload(0, &[("in/order", b"content")]);
+    exchange.peer.call("await_gate", json!({}));
+
+    change_partner(&exchange, "disable");
+    exchange.peer.call("behave", json!({"behavior": ""}));
+    let filter = format!("--type as2-receipt-received --partner {}", exchange.transfer.name);
+    eventually("the receipt is accepted", TIMEOUT, || {
+        let events = search(&cluster, &filter);
+        let is_accepted = events.iter().any(|event| event["outcome"] == "success");
+        is_accepted.then_some(()).ok_or_else(|| format!("{events:?}"))
+    });
+
+    change_partner(&exchange, "enable");
+    let file = exchange.await_state("order", "delivered");
+
+    change_partner(&exchange, "disable");
+    let resend = ["file", "resend", file["id"].as_str().unwrap()];
+    let refusal = cluster.cli(0, &resend, b"").assert_failed();
+    assert!(refusal.stderr.contains("disabled"), "{}", refusal.stderr);
+    assert_eq!(exchange.peer.requests("order").len(), 1);
+}

@@ -8,6 +8,7 @@ use argosy_api::files::TrackingFilter;
 use argosy_events::filter::PathPattern;
 use argosy_events::partners::PartnerFilter;
 use argosy_events::tracking::{TrackedFile, TrackedFiles};
+use argosy_model::catalog::ObjectId;
 use argosy_model::clock::UnixMillis;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
@@ -240,6 +241,13 @@ impl AuditIndex {
     /// Returns one page of the indexed files that `viewer` may see, without [`TrackedFiles::gaps`].
     pub async fn files(self: &Arc<Self>, viewer: Viewer, search: FileSearch) -> Result<TrackedFiles, SearchError> {
         self.read(move |db| search.run(db, &viewer)).await
+    }
+
+    /// Returns the partners that have sent the files `ids`, or any file from which they were made.
+    pub(super) async fn sending_partners(self: &Arc<Self>, ids: Vec<String>) -> Result<Vec<ObjectId>, SearchError> {
+        self.wait_until_indexed().await;
+        let partners = self.read(move |db| FileRow::sending_partners(db, ids)).await?;
+        Ok(Vec::from_iter(partners))
     }
 
     /// Returns the file with the tracking ID `id`, if `viewer` may see it.

@@ -1,6 +1,6 @@
 //! The copies of a file that an event creates and removes.
 
-use argosy_events::tracking::{FileCopy, LocationRole, Placement};
+use argosy_events::tracking::{FileCopy, LocationRole, Placement, Tracking};
 use argosy_events::{ArrivalRoute, Event, EventOutcome, FileOperation, FileVerb, SourceAction};
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
@@ -78,8 +78,59 @@ impl Effect {
     }
 }
 
+/// A marker that a transfer has written. It has its own tracking ID, because it is no copy of the files that it follows.
+pub(super) struct Marker {
+    pub movement: Movement,
+    /// The tracking IDs of those files.
+    pub made_from: Vec<String>,
+}
+
+impl Marker {
+    /// Returns the marker that `event` has created at `time`, if it follows a tracked file.
+    pub fn of(event: &Event, time: UnixMillis) -> Option<Self> {
+        let file = match event {
+            Event::TransferDelivered { file } if file.marker => file,
+            _ => return None,
+        };
+        let location = file.target_location()?;
+        let made_from = match event.tracking() {
+            Some(tracking) => vec![tracking.id.clone()],
+            None => file.members.clone(),
+        };
+
+        // The ID must not depend on `time`, which differs between the tracker and the index.
+        let first = Tracking {
+            id: made_from.first()?.clone(),
+            sender: None,
+            sender_id: None,
+        };
+        let identity = format!("{} {location}", first.id);
+        let tracking = Tracking::derive(first.time().unwrap_or(UnixMillis(0)), identity.as_bytes());
+
+        let placement = Placement {
+            tracking,
+            copy: FileCopy {
+                location,
+                role: LocationRole::Delivered,
+                size: file.size,
+                since: time,
+            },
+            renamed_from: None,
+        };
+        let movement = Movement {
+            placement,
+            is_present: true,
+        };
+        Some(Self { movement, made_from })
+    }
+}
+
 /// Returns the copies that `event` has removed and created at `time`.
 pub(super) fn movements(event: &Event, time: UnixMillis) -> Vec<Movement> {
+    if let Some(marker) = Marker::of(event, time) {
+        return vec![marker.movement];
+    }
+
     let effect = match event {
         Event::FileOperation(operation) => Effect::of_session(operation),
         _ => Effect::of_transfer(event),

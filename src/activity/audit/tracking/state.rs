@@ -196,6 +196,9 @@ pub(super) struct FileRow {
     /// The partner that sent it over AS2 into an account that is not its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     as2_sender: Option<FilePartner>,
+    /// For an archive or a marker, the tracking IDs of the files from which it was made.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub made_from: BTreeSet<String>,
     /// Whether one of its events belongs to no tenant.
     is_central: bool,
 }
@@ -225,6 +228,23 @@ impl FileRow {
     /// Returns the partner from which the file came.
     pub fn sending_partner(&self) -> Option<&FilePartner> {
         self.as2_sender.as_ref().or(self.arrival.as_ref()?.partner.as_ref())
+    }
+
+    /// Returns the partners that have sent the files `ids`, or any file from which they were made.
+    pub fn sending_partners(db: &Connection, mut ids: Vec<String>) -> Result<BTreeSet<ObjectId>, IndexError> {
+        let mut partners = BTreeSet::new();
+        let mut visited = BTreeSet::new();
+
+        while let Some(id) = ids.pop() {
+            if visited.insert(id.clone())
+                && let Some(row) = Self::load(db, &id)?
+            {
+                partners.extend(row.sending_partner().map(|partner| partner.id));
+                ids.extend(row.made_from);
+            }
+        }
+
+        Ok(partners)
     }
 
     /// Returns the partners of the file that `viewer` may know. An account knows none.
@@ -269,6 +289,9 @@ impl FileRow {
             && let Some(sender) = FilePartner::sender(recorded)
         {
             keep_min(&mut self.as2_sender, sender);
+        }
+        if let Some(file) = recorded.event.transferred_file() {
+            self.made_from.extend(file.members.iter().cloned());
         }
         if let Some(hash) = source_hash(&recorded.event) {
             keep_min(&mut self.sha256, (stamp, hash));
@@ -397,7 +420,6 @@ impl FileRow {
         Ok(Some(TrackedFile {
             id: id.to_owned(),
             name: renamed.map_or(&arrival.name, |(_, name, _)| name).clone(),
-            sending_partner: self.sending_partner().map(|partner| partner.id),
             sender: arrival.sender.clone(),
             sender_id: arrival.sender_id,
             tenants: entries.map(|entry| entry.tenant.clone()).collect(),

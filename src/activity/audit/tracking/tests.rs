@@ -1,7 +1,9 @@
 //! Tests of the rows that follow from events, in any order of indexing.
 
+use std::collections::BTreeSet;
+
 use argosy_api::files::TrackingFilter;
-use argosy_events::tracking::TrackedFile;
+use argosy_events::tracking::{Placement, TrackedFile};
 use argosy_model::catalog::{Kind, ObjectId, ObjectKey};
 use serde_json::{Value, json};
 
@@ -321,4 +323,58 @@ async fn file_between_partners_is_found_and_counted_under_both() {
     let totals = node.index.totals(Scope::Partner, always, None).await.unwrap();
     let counts = totals.values().map(|sum| [sum.arrived.files, sum.delivered.files]);
     assert_eq!(Vec::from_iter(counts), [[1, 0], [0, 1]]);
+}
+
+#[tokio::test]
+async fn archives_and_markers_are_from_the_partners_of_their_files() {
+    let acme = ObjectId::parse("1-0").unwrap();
+    let bolt = ObjectId::parse("2-0").unwrap();
+    let event = |id: &str, step: &str, fields: Value| {
+        let mut event = events(id, step).remove(0);
+        let fields = fields.as_object().unwrap().clone();
+        event.as_object_mut().unwrap().extend(fields);
+        event
+    };
+
+    let mut history = vec![
+        event("a", "upload", json!({"partner": "acme", "partner_id": acme})),
+        event("b", "upload", json!({"partner": "bolt", "partner_id": bolt})),
+        event("c", "upload", json!({})),
+        event("zip", "delivered:out", json!({"members": ["a", "b", "c"]})),
+        event("outer", "delivered:out", json!({"members": ["zip"]})),
+        event("own", "delivered:out", json!({"members": ["c"]})),
+        event("a", "delivered:marker", json!({"marker": true})),
+        event("outer", "delivered:marker", json!({"marker": true, "members": ["zip"]})),
+        event(
+            "batch",
+            "delivered:marker",
+            json!({"marker": true, "members": ["b", "c"], "tracking_id": null}),
+        ),
+    ];
+
+    for _ in 0..2 {
+        let node = Fixture::new();
+        node.append("a", (NOW..).zip(history.clone()));
+        node.update().await;
+
+        for (path, expected) in [
+            ("/out/zip", vec![acme, bolt]),
+            ("/out/outer", vec![acme, bolt]),
+            ("/out/own", vec![]),
+            ("/marker/a", vec![acme]),
+            ("/marker/outer", vec![acme, bolt]),
+            ("/marker/batch", vec![bolt]),
+        ] {
+            let location: StoragePath = serde_json::from_value(json!({"storage": "s", "path": path})).unwrap();
+            let key = location_key(&location);
+            let sql = "SELECT body FROM copies WHERE current_location = ?";
+            let placed = node.index.read(move |db| select::<Placement>(db, sql, [&key])).await;
+            let id = placed.unwrap().remove(0).tracking.id;
+
+            let found = node.index.sending_partners(vec![id]).await.unwrap();
+            assert_eq!(BTreeSet::from_iter(found), BTreeSet::from_iter(expected), "{path}");
+        }
+
+        history.reverse();
+    }
 }

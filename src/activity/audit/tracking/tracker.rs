@@ -313,4 +313,9 @@ impl Tracker for FileTracker {
         let _ = self.node.journal.wait_until(Stage::Synced).await;
         self.index.file(Viewer::Cluster, id).await.ok()?
     }
+
+    async fn sending_partners(&self, ids: Vec<String>) -> Vec<ObjectId> {
+        let _ = self.node.journal.wait_until(Stage::Synced).await;
+        self.index.sending_partners(ids).await.unwrap_or_default()
+    }
 }

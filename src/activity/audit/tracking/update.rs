@@ -3,14 +3,14 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use argosy_events::tracking::{PendingTransfer, TrackedFile};
-use argosy_events::{Event, Record};
+use argosy_events::{Event, Record, RecordedEvent};
 use argosy_model::catalog::{ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
 use rusqlite::{Connection, OptionalExtension, params};
 
-use super::movement::{Movement, movements};
+use super::movement::{Marker, Movement, movements};
 use super::state::{FileRow, Pass};
 use super::totals::{self, Changes};
 use super::{Stamp, Viewer, encode, latest, list, location_key, select};
@@ -56,26 +56,19 @@ impl<'a> Update<'a> {
     pub fn add(&mut self, record: &Record, time: UnixMillis, key: i64) -> Result<(), IndexError> {
         let Some(recorded) = record.decode() else { return Ok(()) };
         let event = &recorded.event;
-        let tenant = recorded.attribution.tenant_id;
         let stamp = Stamp::new(time, record.sequence());
 
         latest::add(self.db, record, &recorded, stamp, key)?;
         self.totals.add_event(&recorded, stamp.time());
 
-        let Some(id) = event.tracking_id() else { return Ok(()) };
-        let partners = recorded.attribution.partners();
-
-        // An event about the archive of a batch is also about the files in it.
-        let members = event.transferred_file().into_iter().flat_map(|file| &file.members);
-        for id in [id].into_iter().chain(members.map(String::as_str)) {
-            let file = self.file(id)?;
+        if let Some(marker) = Marker::of(event, stamp.time()) {
+            let file = self.file(&marker.movement.placement.tracking.id)?;
             file.first = file.first.min(key);
-            file.row.add_partners(&partners, tenant);
-            self.add_to_pass(id, event, tenant, stamp)?;
+            file.row.made_from.extend(marker.made_from);
         }
-
-        self.file(id)?.row.add(&recorded, stamp, key);
-        self.add_pending(id, event, tenant, stamp)?;
+        if let Some(id) = event.tracking_id() {
+            self.add_to_file(id, &recorded, stamp, key)?;
+        }
 
         // Whatever the clocks of two nodes say, a file is removed only after its upload.
         let order = match event {
@@ -87,6 +80,25 @@ impl<'a> Update<'a> {
         }
 
         Ok(())
+    }
+
+    /// Adds an event about the file `id`.
+    fn add_to_file(&mut self, id: &str, recorded: &RecordedEvent, stamp: Stamp, key: i64) -> Result<(), IndexError> {
+        let event = &recorded.event;
+        let tenant = recorded.attribution.tenant_id;
+        let partners = recorded.attribution.partners();
+
+        // An event about the archive of a batch is also about the files in it.
+        let members = event.transferred_file().into_iter().flat_map(|file| &file.members);
+        for id in [id].into_iter().chain(members.map(String::as_str)) {
+            let file = self.file(id)?;
+            file.first = file.first.min(key);
+            file.row.add_partners(&partners, tenant);
+            self.add_to_pass(id, event, tenant, stamp)?;
+        }
+
+        self.file(id)?.row.add(recorded, stamp, key);
+        self.add_pending(id, event, tenant, stamp)
     }
 
     /// Notes what a transfer has done with the file `id`.

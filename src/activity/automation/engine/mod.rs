@@ -6,6 +6,7 @@
 
 mod host;
 mod limits;
+mod partners;
 mod probe;
 mod queue;
 mod status;

@@ -477,3 +477,55 @@ async fn outage_makes_no_dead_letters() {
     node.expect("a b c d e f").await;
     assert!(node.letters().is_empty());
 }
+
+#[tokio::test]
+async fn file_of_a_disabled_partner_waits_for_a_webhook_while_other_events_pass() {
+    let mut node = Fixture::new();
+    let acme = Name::parse("acme").unwrap();
+    let set_enabled = |node: &Fixture, enabled: bool| {
+        let spec = Kind::Partner.deserialize_spec(&json!({ "enabled": enabled })).unwrap();
+        node.world.apply(node.clock.now(), |transaction| {
+            transaction.puts.push((acme.clone(), spec))
+        });
+    };
+    set_enabled(&node, false);
+    node.put(json!({ "filter": { "events": ["file-found", "transfer-failed"] } }));
+
+    let journal: JournalId = "node-2-000000000002".parse().unwrap();
+    let partner_id = node.world.view().partners.get(&acme).unwrap().id;
+    let mut head = argosy_events::Head::default();
+    for (sequence, (event, text, is_of_partner)) in (1..).zip([
+        ("file-found", "before", false),
+        ("file-found", "held", true),
+        ("transfer-failed", "notice", true),
+        ("file-found", "after", false),
+    ]) {
+        let mut body = json!({
+            "time": node.clock.now(), "event": event, "reason": text,
+            "transfer": "t", "storage": "s", "path": "/a", "size": 1, "attempts": 1,
+        });
+        if is_of_partner {
+            body["partner"] = json!(acme);
+            body["partner_id"] = json!(partner_id);
+        }
+
+        let record = Record::chained(&journal, sequence, head, body.to_string().as_bytes());
+        head = record.head();
+        node.journals.append_replica(&journal, &[record]).unwrap();
+    }
+    node.world.adopted.lock().insert(journal);
+
+    node.start();
+    node.expect("before notice after").await;
+    until("the event is listed", || node.letters().len() == 1).await;
+
+    node.stop().await;
+    node.start();
+    node.put(json!({}));
+    node.record("later");
+    node.expect("later").await;
+
+    set_enabled(&node, true);
+    node.expect("held").await;
+    until("the list is empty", || node.letters().is_empty()).await;
+}

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use super::partners::{PartnerHolds, WAITING_REASON};
 use super::probe::{Candidates, Overtakers, account_of};
 use super::queue::{Entry, Queue};
 use super::{Engine, Failure, HandlerState, Host, limits, parse_id};
@@ -54,6 +55,7 @@ struct Run {
     filter: Option<Arc<Filter>>,
     action: Option<Box<dyn Action>>,
     queue: Queue,
+    holds: PartnerHolds,
     /// Failures since the last success, which determine the delay.
     failures: u32,
     next_attempt: Instant,
@@ -169,6 +171,7 @@ impl Worker {
             filter: None,
             action: None,
             queue: Queue::default(),
+            holds: PartnerHolds::new(&handler.spec.action, self.engine.deps.tracker.clone()),
             failures: 0,
             next_attempt: Instant::now(),
             is_target_failing: false,
@@ -260,8 +263,13 @@ impl Worker {
         let queued: BTreeSet<String> = queued.map(|entry| entry.record.id().to_owned()).collect();
         let journals = self.state.lock().activity.journals.clone();
 
+        run.holds.refresh(&self.host.view());
+
         let mut missing = Vec::new();
         for id in letters.keys().filter(|id| is_requested(id) && !queued.contains(*id)) {
+            if run.holds.contains(id) {
+                continue;
+            }
             let place = parse_id(id).filter(|(journal, _)| journals.contains(journal) && run.filter.is_some());
             missing.extend(place.map(|place| (place, id.clone())));
         }
@@ -373,7 +381,7 @@ impl Worker {
 
     /// Passes up to `max_events` events to the action, and handles the result.
     async fn attempt(&mut self, run: &mut Run, max_events: usize) {
-        let batch: Vec<Record> = run
+        let mut batch: Vec<Record> = run
             .queue
             .entries()
             .iter()
@@ -381,8 +389,14 @@ impl Worker {
             .take_while(|entry| !self.overtakers.contains(&entry.record))
             .map(|entry| entry.record.clone())
             .collect();
-        let Some(action) = &mut run.action else { return };
 
+        match self.first_held(run, &batch).await {
+            Some(0) => return self.set_aside(run),
+            Some(index) => batch.truncate(index),
+            None => {}
+        }
+
+        let Some(action) = &mut run.action else { return };
         let result = action.deliver(&batch).await;
         #[cfg(feature = "injected-bugs")]
         let result = if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::CursorBeforeDelivery) {
@@ -431,6 +445,42 @@ impl Worker {
             }
         }
 
+        self.publish(run);
+        self.state.lock().has_delivered = true;
+    }
+
+    /// Returns the index of the first event that waits for a disabled partner.
+    async fn first_held(&self, run: &mut Run, batch: &[Record]) -> Option<usize> {
+        let view = self.host.view();
+        for (index, record) in batch.iter().enumerate() {
+            if run.holds.must_wait(record, &view).await {
+                return Some(index);
+            }
+        }
+        None
+    }
+
+    /// Lists the first event as a dead letter that is to be retried, so that later events pass it while its partner is
+    /// disabled. If the list is full, they all wait.
+    fn set_aside(&mut self, run: &mut Run) {
+        if !self.has_room(run, 1) {
+            let message = format!("the dead-letter list is full, and the next event {WAITING_REASON}");
+            return self.fail(run, message, None);
+        }
+        let Some(entry) = run.queue.pop() else { return };
+
+        if !entry.is_retry {
+            let letter = DeadLetter {
+                failed_at: self.engine.deps.cluster_clock.now(),
+                error: WAITING_REASON.to_owned(),
+                retry: true,
+            };
+            let id = entry.record.id().to_owned();
+            self.state.lock().progress.dead_letters.insert(id, Some(letter));
+        }
+
+        run.attempts = None;
+        run.singles = run.singles.saturating_sub(1);
         self.publish(run);
         self.state.lock().has_delivered = true;
     }
@@ -519,6 +569,11 @@ impl Worker {
                 break;
             };
             if record == first.record || self.overtakers.contains(&record) {
+                continue;
+            }
+
+            let view = self.host.view();
+            if run.holds.must_wait(&record, &view).await {
                 continue;
             }
 

@@ -37,10 +37,10 @@ impl PartnerCheck {
         self.refuse(&view, view.disabled_partner_in(location))
     }
 
-    /// Fails if the partner with the ID `sender` is disabled.
-    pub(crate) fn check_sender(&self, sender: Option<ObjectId>) -> Result<(), Fault> {
+    /// Fails if one of the partners with the IDs `senders` is disabled.
+    pub(crate) fn check_senders(&self, senders: &[ObjectId]) -> Result<(), Fault> {
         let view = (self.views)();
-        let partner = view.partners.suspended().find(|partner| Some(partner.id) == sender);
+        let partner = view.partners.suspended().find(|partner| senders.contains(&partner.id));
         self.refuse(&view, partner.map(|partner| &partner.name))
     }
 

@@ -185,6 +185,9 @@ pub(super) struct Published {
     pub path: VirtualPath,
     /// `None` if the file is only assumed to be delivered.
     pub sha256: Option<String>,
+    /// The tracking ID of its source, from which the marker inherits its partners.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tracking_id: Option<String>,
 }
 
 /// The stored form of a file.

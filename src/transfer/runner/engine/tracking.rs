@@ -152,6 +152,8 @@ impl TransferRun {
         }
 
         let file = load().await?;
+        let senders = self.sending_partners(Some(&file.tracking())).await;
+
         let mut by_source = BTreeMap::<_, Vec<_>>::new();
         let is_selected = |delivery: &&Delivery| {
             delivery.transfer == self.name
@@ -168,7 +170,7 @@ impl TransferRun {
                 let checked = self
                     .partners
                     .check(&route.spec)
-                    .and_then(|()| self.partners.check_sender(file.sending_partner))
+                    .and_then(|()| self.partners.check_senders(&senders))
                     .and_then(|()| self.partners.check_location(&delivery.source.location));
                 if let Err(fault) = checked {
                     return refuse(Message::hinted(fault.to_string(), "enable it first"));

@@ -367,8 +367,11 @@ impl As2Messages {
 
         let own = self.by_age.get(partner).cloned().unwrap_or_default();
         for (index, (time, id)) in own.iter().enumerate().take(PURGE_BATCH_SIZE) {
-            if own.len() - index > MAX_PER_PARTNER || *time + RETENTION < at {
-                changes.push(self.forget(&(partner.clone(), id.clone()), &mut sender));
+            // An owed receipt waits for as long as its partner is disabled.
+            let old = (partner.clone(), id.clone());
+            let is_expired = *time + RETENTION < at && !self.owed.contains(&old);
+            if own.len() - index > MAX_PER_PARTNER || is_expired {
+                changes.push(self.forget(&old, &mut sender));
             }
         }
 

@@ -157,7 +157,7 @@ impl Attempt<'_> {
     }
 
     /// Returns whether the record is that of a batch whose files have their own.
-    fn has_only_markers(&self) -> bool {
+    pub(super) fn has_only_markers(&self) -> bool {
         self.batch().is_some_and(|batch| !batch.is_archive)
     }
 
@@ -341,6 +341,17 @@ impl Attempt<'_> {
         }
 
         Ok(target)
+    }
+
+    /// Returns the tracking IDs of the files that the marker of the open batch follows at the destination `key`.
+    pub(super) async fn marked_ids(&self, key: &str) -> Vec<String> {
+        // A job that cannot read its ledger cannot write the marker either.
+        let outputs = self.run.batch_outputs(key).await.unwrap_or_default();
+
+        let mut ids = Vec::from_iter(outputs.into_iter().filter_map(|output| output.tracking_id));
+        ids.sort();
+        ids.dedup();
+        ids
     }
 
     /// Returns the files that a marker follows, and the folder of the marker.
@@ -614,6 +625,10 @@ impl Destinations for Attempt<'_> {
         let mut file = self.describe_output(key, handle);
         match completion {
             Completion::Published => {
+                if self.has_only_markers() {
+                    file.members = self.marked_ids(key).await;
+                }
+
                 let node = &self.run.node;
                 let target = StoragePath::new(&handle.storage, &handle.path);
                 file.pending = pending_transfers(&(node.views)(), &target, file.size, node.clock.now());
@@ -626,6 +641,7 @@ impl Destinations for Attempt<'_> {
         let published = Published {
             path: handle.path.clone(),
             sha256: handle.sha256.clone(),
+            tracking_id: self.tracking.as_ref().map(|tracking| tracking.id.clone()),
         };
         match self.route(key) {
             _ if handle.is_marker => self.record.set_unmarked(key, None),

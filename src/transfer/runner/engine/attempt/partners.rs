@@ -18,7 +18,7 @@ use crate::engine::config::Route;
 /// What an attempt has found out about disabled partners.
 #[derive(Default)]
 pub(super) struct PartnerWaits {
-    /// The partners that have sent the file, or the files of an archive.
+    /// The partners that have sent the file, or the files of a batch.
     senders: OnceCell<Vec<ObjectId>>,
     is_origin_disabled: AtomicBool,
     /// The keys of the destinations at which the target belongs to a disabled partner.
@@ -26,7 +26,7 @@ pub(super) struct PartnerWaits {
 }
 
 impl Attempt<'_> {
-    /// Fails if the file, or one in its archive, came from a disabled partner.
+    /// Fails if the file, or one in its batch, came from a disabled partner.
     pub(super) async fn check_origin(&self) -> Result<(), Fault> {
         if !self.run.partners.is_needed() {
             return Ok(());
@@ -49,19 +49,26 @@ impl Attempt<'_> {
             partners.check_location(&StoragePath::new(self.source_storage(), &member.file.path))?;
         }
 
-        let find_senders = || async move {
-            let mut senders = Vec::from_iter(self.run.sending_partner(self.tracking.as_ref()).await);
-            for member in members {
-                let sender = self.run.sending_partner(member.tracking.as_ref()).await;
-                senders.extend(sender);
-            }
-            senders
-        };
-        for sender in self.partner_waits.senders.get_or_init(find_senders).await {
-            partners.check_sender(Some(*sender))?;
+        let senders = self.partner_waits.senders.get_or_init(|| self.find_senders()).await;
+        partners.check_senders(senders)
+    }
+
+    async fn find_senders(&self) -> Vec<ObjectId> {
+        let mut senders = self.run.sending_partners(self.tracking.as_ref()).await;
+
+        let members = self.batch().map(|batch| batch.members.as_slice()).unwrap_or_default();
+        for member in members {
+            senders.extend(self.run.sending_partners(member.tracking.as_ref()).await);
         }
 
-        Ok(())
+        if self.has_only_markers() {
+            for route in self.config.routes.iter() {
+                let ids = self.marked_ids(&route.key).await;
+                senders.extend(self.run.node.tracker.sending_partners(ids).await);
+            }
+        }
+
+        senders
     }
 
     /// Fails if `target` at `route` belongs to a disabled partner, as it can with subfolders or a name template.

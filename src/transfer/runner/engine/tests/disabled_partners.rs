@@ -21,6 +21,15 @@ fn set_enabled(fixture: &Fixture, enabled: bool) {
     fixture.revision.send_modify(|revision| *revision += 1);
 }
 
+/// Makes `alice`, who uploads every file, an account of `acme`.
+fn add_sender_to_partner(fixture: &Fixture) {
+    let alice: Account = serde_json::from_value(json!({"partner": "acme"})).unwrap();
+    let mut view = View::clone(&fixture.view.lock());
+    let key = ObjectKey::new(Kind::Account, &name("alice"));
+    view.substitute(&key, Some(alice.into())).unwrap();
+    *fixture.view.lock() = Arc::new(view);
+}
+
 /// Enables the partner, and checks that the source is emptied without any report of a problem.
 async fn enable_and_finish(fixture: &Fixture, run: &TransferRun) {
     set_enabled(fixture, true);
@@ -153,11 +162,7 @@ async fn files_in_and_for_the_folders_of_a_disabled_partner_wait_while_others_mo
 #[tokio::test]
 async fn file_that_a_disabled_partner_has_sent_waits_in_any_folder() {
     let mut fixture = Fixture::new(json!({"retry": {"max_attempts": 1, "delay": "1h"}}));
-    let alice: Account = serde_json::from_value(json!({"partner": "acme"})).unwrap();
-    let mut view = View::clone(&fixture.view.lock());
-    let key = ObjectKey::new(Kind::Account, &name("alice"));
-    view.substitute(&key, Some(alice.into())).unwrap();
-    *fixture.view.lock() = Arc::new(view);
+    add_sender_to_partner(&fixture);
     set_enabled(&fixture, false);
     fixture.write("files/in/a", "1");
 
@@ -170,4 +175,27 @@ async fn file_that_a_disabled_partner_has_sent_waits_in_any_folder() {
 
     enable_and_finish(&fixture, &run).await;
     assert_eq!(fixture.read("files/out"), ["a=1"]);
+}
+
+#[tokio::test]
+async fn retention_deletes_the_files_of_a_disabled_partner_only_after_it_is_enabled() {
+    for (held, is_sent) in [("files/in/acme/a", false), ("files/in/a", true)] {
+        let source = json!({"storage": "files", "path": "/in", "recursive": true, "stable_for": "0", "min_age": "1s"});
+        let fields = json!({"mode": "retention", "source": source, "destinations": []});
+        let clock = Clock::fixed(Clock::system().now() + Duration::from_secs(3600));
+        let mut fixture = Fixture::with_servers(fields, &[], clock);
+        if is_sent {
+            add_sender_to_partner(&fixture);
+        }
+        set_enabled(&fixture, false);
+        fixture.write(held, "1");
+
+        let (run, _work) = fixture.start();
+        run_once(&run).await;
+        assert!(fixture.path(held).exists(), "{held}");
+
+        set_enabled(&fixture, true);
+        run_once(&run).await;
+        eventually("the deletion", || !fixture.path(held).exists()).await;
+    }
 }

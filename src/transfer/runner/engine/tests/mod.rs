@@ -111,6 +111,10 @@ impl Tracker for Alice {
     async fn file(&self, _: &str) -> Option<TrackedFile> {
         None
     }
+
+    async fn sending_partners(&self, _: Vec<String>) -> Vec<argosy_model::catalog::ObjectId> {
+        Vec::new()
+    }
 }
 
 /// The transfer `t` from `/in` to `/out` of the storage `files`. The folder of the storage `other` is missing at first.
