@@ -55,14 +55,25 @@ impl Syntax {
         let mut units = 1 + source.len() / 32;
         if self == Self::Regex {
             // Only counted repetitions and Unicode classes make a program much larger than its source.
-            let markers = ["{", "(?", r"\w", r"\W", r"\d", r"\D", r"\p", r"\P"];
-            if markers.into_iter().any(|marker| source.contains(marker)) {
-                units = units.max(16);
+            let markers = ["{", "(?", r"\d", r"\D"];
+            if self.has_letter_class(source) || markers.into_iter().any(|marker| source.contains(marker)) {
+                units = units.max(16 * self.size_factor(source));
             }
             // A search stores the positions of all groups for each state.
             units = units.saturating_mul(1 + source.matches('(').count() / 4);
         }
         units.saturating_mul(UNIT_BYTES)
+    }
+
+    /// Returns whether `source` has a class such as `\w`, each of which compiles to about 50 KiB.
+    fn has_letter_class(self, source: &str) -> bool {
+        let classes = [r"\w", r"\W", r"\p", r"\P"];
+        self == Self::Regex && classes.into_iter().any(|class| source.contains(class))
+    }
+
+    /// Returns the factor by which the program of `source` may exceed the usual limits.
+    fn size_factor(self, source: &str) -> usize {
+        if self.has_letter_class(source) { 4 } else { 1 }
     }
 
     /// Returns the size to which each search cache of a pattern may grow.
@@ -115,7 +126,7 @@ impl Pattern {
     ///
     /// # Errors
     /// Fails if `source` is empty, malformed or longer than [`MAX_PATTERN_BYTES`] bytes, or if the compiled program
-    /// would exceed [`MAX_COMPILED_PATTERN_BYTES`] bytes.
+    /// would exceed [`MAX_COMPILED_PATTERN_BYTES`] bytes, or four times that with a class such as `\w`.
     pub fn parse(syntax: Syntax, scope: Scope, source: &str) -> Result<Self, PatternError> {
         Self::compile(syntax, scope, source, MAX_COMPILED_PATTERN_BYTES)
     }
@@ -136,6 +147,7 @@ impl Pattern {
             return Err(PatternError::TooLong(source.len()));
         }
         let cache_bytes = syntax.cache_bytes(source);
+        let max_program_bytes = max_program_bytes * syntax.size_factor(source);
         if syntax == Syntax::Regex {
             // Compile it unwrapped first: `a)(b` is invalid, but would become valid inside the anchoring group.
             build_regex(source, scope, max_program_bytes, cache_bytes)?;
@@ -191,8 +203,9 @@ impl Pattern {
     pub fn matches_folded(&self, folded: &[u8], is_deny: bool) -> bool {
         let compile = || {
             let expression = self.to_folded_hir(!is_deny)?;
+            let max_bytes = MAX_COMPILED_STORED_PATTERN_BYTES * self.syntax.size_factor(&self.source);
             let config = meta::Config::new()
-                .nfa_size_limit(Some(MAX_COMPILED_STORED_PATTERN_BYTES))
+                .nfa_size_limit(Some(max_bytes))
                 .hybrid_cache_capacity(self.syntax.cache_bytes(&self.source));
             let compiled = meta::Builder::new().configure(config).build_from_hir(&expression);
             compiled.ok().map(Box::new)
@@ -460,6 +473,14 @@ impl std::fmt::Debug for Pattern {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn has_room_for_the_letter_classes_of_an_ordinary_name() {
+        let pattern = Pattern::parse(Syntax::Regex, Scope::FileName, r"(\w{8})_(\w+)_\d{14}\.\w{3}").unwrap();
+
+        assert!(pattern.matches("décembre_a_20301231235959.csv".as_bytes()));
+        assert!(!pattern.denies(b"other.csv"));
+    }
 
     #[test]
     fn matches_entire_input() {
