@@ -26,6 +26,9 @@ pub(super) fn follow(
 
     for key in &keys {
         let known = next.operational.past_use.get(key).cloned().unwrap_or_default();
+        if known == PastUse::default() && !before.contains(key.kind, &key.name) {
+            continue;
+        }
 
         let mut past = PastUse::default();
         if next.contains(key.kind, &key.name) {

@@ -46,20 +46,18 @@ async fn creates_reads_lists_and_deletes_objects() {
     let rejected = node.request("DELETE", "/api/v1/storages/files", &[], "").await;
     assert_problem(&rejected, 409, "in-use", "account `alice`");
 
-    // No job runs here that could move a default home aside.
-    node.put(
-        "accounts/alice",
-        json!({ "home": { "storage": "files", "folder": "/other" } }),
-    )
-    .await;
     assert_eq!(
         node.request("DELETE", "/api/v1/accounts/alice", &[], "").await.status,
         200
     );
+
+    // The first storage stays in use, because no job runs here that could move the default home aside.
+    node.put("storages/spare", json!({ "root": "/srv/spare" })).await;
     assert_eq!(
-        node.request("DELETE", "/api/v1/storages/files", &[], "").await.status,
+        node.request("DELETE", "/api/v1/storages/spare", &[], "").await.status,
         200
     );
+
     let gone = node.request("GET", "/api/v1/accounts/alice", &[], "").await;
     assert_problem(&gone, 404, "not-found", "account `alice` does not exist");
     let gone = node.request("DELETE", "/api/v1/accounts/alice", &[], "").await;
