@@ -2,6 +2,7 @@
 
 use argosy_model::catalog::{Kind, ObjectId, StoragePath, TenantSet, View};
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Explanation;
 use argosy_model::ids::Name;
 use argosy_util::crypto::{random, sha256};
 use async_trait::async_trait;
@@ -248,6 +249,9 @@ pub struct TrackedFile {
     pub state: TrackingState,
     /// Why it has that state, if something went wrong.
     pub reason: Option<String>,
+    /// Why it waits or needs a person, and what can be done. Only the admin API sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub explanation: Option<Explanation>,
     /// Up to 100 of its copies, the latest first. Changes made outside Argosy are not known.
     pub copies: Vec<FileCopy>,
     /// The state for each destination.

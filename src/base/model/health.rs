@@ -6,6 +6,8 @@ use std::fmt::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::ObjectKey;
+use crate::catalog::tables::alerts::Cause;
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::units::ByteSize;
@@ -188,6 +190,70 @@ pub struct Finding {
     pub since: Option<UnixMillis>,
     /// Some of the accounts that it is known to affect.
     pub affects: Vec<String>,
+}
+
+/// Why a file or a route does not move, what happens next, and what an administrator can do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Explanation {
+    /// The cause, unless the file only waits for its turn.
+    pub cause: Option<Cause>,
+    /// The ID of the alert, if there is one.
+    pub alert: Option<String>,
+    /// One sentence without its period, such as `First Bank refused our password`.
+    pub summary: String,
+    /// When that began.
+    pub since: Option<UnixMillis>,
+    /// What happens next, as a sentence without its period. If `next_at` is set, `at TIME` completes it.
+    pub next: String,
+    /// When it happens.
+    pub next_at: Option<UnixMillis>,
+    /// The error in full.
+    pub detail: Option<String>,
+    /// What can be done, the most likely remedy first.
+    pub remedies: Vec<Remedy>,
+}
+
+/// Something that an administrator can do about a cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Remedy {
+    /// What is done.
+    pub action: RemedyAction,
+    /// The object to which it is done, or which has the files.
+    pub object: ObjectKey,
+    /// The label of a button.
+    pub label: String,
+    /// The command that does it. Words in capitals must be replaced.
+    pub command: String,
+}
+
+/// The type of a [`Remedy`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum RemedyAction {
+    /// Change the object.
+    Edit,
+    /// Test the partner or the storage.
+    Test,
+    /// Try the files or the server again now.
+    Retry,
+    /// Give the files up.
+    Skip,
+    /// Rename a file.
+    Rename,
+    /// Delete a file.
+    Delete,
+    /// Release held files.
+    Release,
+    /// End the pause of the transfer or the partner.
+    Resume,
+    /// Enable the object.
+    Enable,
+    /// Dismiss the alert.
+    Dismiss,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// A credential that expires soon or has expired.

@@ -1,5 +1,6 @@
 //! Reports, their schedules, reminders and notifications. All of them read only the configuration and the audit log.
 
+pub mod alerts;
 pub mod credentials;
 pub mod deadlines;
 mod notifications;

@@ -430,6 +430,7 @@ impl FileRow {
             arrived_at: arrival.stamp.time(),
             state,
             reason,
+            explanation: None,
             copies,
             deliveries,
             downloads,

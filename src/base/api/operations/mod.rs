@@ -3,6 +3,7 @@
 use crate::operation::Declaration;
 
 pub mod accounts;
+pub mod alerts;
 pub mod approval;
 pub mod audit;
 pub mod changes;
@@ -32,6 +33,7 @@ pub mod usage;
 pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
     let subjects = [
         accounts::DECLARATIONS,
+        alerts::DECLARATIONS,
         approval::DECLARATIONS,
         audit::DECLARATIONS,
         changes::DECLARATIONS,

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Open;
+use crate::alerts::Alert;
 use crate::files::{DueTime, TrackedFile};
 use crate::transfers::TransferState;
 
@@ -32,8 +33,10 @@ operations! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PartnerHealth {
-    /// No problem is known.
+    /// It has moved files, and no problem is known.
     Healthy,
+    /// No problem is known, but it has never moved a file.
+    Unused,
     /// Something needs attention, such as a credential that expires soon.
     Warning,
     /// Files are late or cannot be exchanged.
@@ -51,6 +54,7 @@ impl PartnerHealth {
     pub fn verdict(self) -> &'static str {
         match self {
             Self::Healthy => "All is well.",
+            Self::Unused => "Not used yet: no file has moved so far.",
             Self::Warning => "Something needs attention.",
             Self::Failing => "Files are late or cannot be exchanged.",
             Self::Disabled => "The partner is disabled. It cannot log in, and its files wait.",
@@ -77,6 +81,29 @@ pub struct PartnerSummary {
     pub health: PartnerHealth,
     /// The most urgent problem.
     pub problem: Option<String>,
+    /// How it connects.
+    #[serde(default)]
+    pub connections: Vec<Connection>,
+    /// When a file last came from it or reached it.
+    #[serde(default)]
+    pub last_file: Option<UnixMillis>,
+}
+
+/// How files move between a partner and us.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "PartnerConnection")]
+pub enum Connection {
+    /// It logs in to our servers.
+    Login,
+    /// We connect to its server or bucket.
+    Server,
+    /// Either side sends AS2 messages.
+    As2,
+    /// A value of a later release. No node sends it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The state of a partner. Each list has at most 200 entries.
@@ -84,8 +111,14 @@ pub struct PartnerSummary {
 pub struct PartnerStatus {
     /// The verdict.
     pub health: PartnerHealth,
-    /// The reasons for it, the most urgent first.
+    /// What keeps its files from moving, the most urgent first.
+    #[serde(default)]
+    pub alerts: Vec<Alert>,
+    /// What else needs attention, such as its configuration or a credential that expires. The most urgent comes first.
     pub problems: Vec<Check>,
+    /// When a file last came from it or reached it.
+    #[serde(default)]
+    pub last_file: Option<UnixMillis>,
     /// The ways that its files take.
     pub routes: Vec<FileRoute>,
     /// The overdue, today's and the next due times of its expected files.
@@ -239,4 +272,4 @@ impl PartnerTest {
     }
 }
 
-display_as_serialized!(PartnerHealth, CheckResult);
+display_as_serialized!(PartnerHealth, Connection, CheckResult);

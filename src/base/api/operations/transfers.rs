@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use argosy_model::catalog::ObjectKey;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -11,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::alerts::{AlertFile, Cause};
 use crate::files::DueTime;
 use crate::options::{Count, DryRun, Paging, Revision};
 
@@ -392,6 +394,52 @@ impl TransferReport {
     pub fn has_unfinished_files(&self) -> bool {
         self.pending + self.waiting + self.failed + self.in_doubt > 0
     }
+}
+
+/// Maximum number of files of one cause in a [`TransferTrouble`].
+pub const MAX_TROUBLED_FILES: usize = 200;
+
+/// What keeps the files of a transfer from moving, as its node tells the job that maintains the alerts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransferTrouble {
+    /// Whether this run has listed its source. Until then, it knows nothing about files that it does not take.
+    pub has_scanned: bool,
+    /// What it cannot use.
+    pub outages: Vec<Outage>,
+    /// The latest files of each cause.
+    pub files: Vec<TroubledFile>,
+    /// The number of further files of each cause.
+    pub omitted: Vec<(Cause, u64)>,
+}
+
+/// Something that a transfer needs and cannot use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    /// One for which [`Cause::is_outage`] holds.
+    pub cause: Cause,
+    /// The remote or partner's storage, or the AS2 partner, if all its users are affected. Otherwise the transfer.
+    pub subject: ObjectKey,
+    /// The error.
+    pub detail: Message,
+    /// The end of a pause that protects the login from being locked.
+    pub retry_at: Option<UnixMillis>,
+    /// The number of files that wait for it.
+    pub waiting: u64,
+}
+
+/// A file that a transfer has not delivered, and will not deliver at once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TroubledFile {
+    /// `Failed`, `InDoubt`, `Unmatched`, `Incomplete`, `TemporaryName` or `Held`.
+    pub cause: Cause,
+    /// The file in the source.
+    pub file: AlertFile,
+    /// When it got into its present state. This is the same in every run.
+    pub since: UnixMillis,
+    /// The error, or a clause about the file such as ``does not match the filter `PO-*` ``.
+    pub detail: Message,
+    /// Whether a further attempt will follow.
+    pub is_retried: bool,
 }
 
 /// A file in the source that is not taken.

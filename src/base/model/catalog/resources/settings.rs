@@ -42,6 +42,10 @@ pub struct Settings {
     /// Names under which clients store a file until it is complete. No `file-arrived` event is recorded for them.
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub temporary_names: TemporaryNames,
+    /// How long a sender has to correct or finish an upload before its alert needs a person.
+    #[default(TimeSpan::mins(5))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-label" = "Time for a sender to correct an upload"))]
+    pub alert_delay: TimeSpan,
     /// A node rejects logins and file operations after this time without contact with a leader.
     #[schemars(extend("x-min" = "30s", "x-max" = "3650d", "x-label" = "Stop serving without a leader after"))]
     pub max_staleness: Option<TimeSpan>,

@@ -3,6 +3,7 @@
 //! To add a table, implement [`Row`] for its values, put a [`Table`] in [`operational::OperationalState`], and load it
 //! in that type's `restore`.
 
+pub mod alerts;
 pub mod as2_messages;
 pub mod change_requests;
 pub mod checkpoints;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use argosy_state_machine::{Change, CodecError, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::alerts::{Alert, AlertOp};
 use super::as2_messages::{As2Messages, As2Op};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
@@ -142,6 +143,8 @@ impl Row for AppliedFiles {
 pub struct OperationalState {
     /// The lease of each job. A job that has state always has an entry.
     pub leases: Table<LeaseRecord>,
+    /// What keeps files from moving.
+    pub alerts: Table<Alert, Arc<Alert>>,
     /// The progress of event handlers.
     pub handlers: HandlerCursors,
     /// Set while all jobs are paused.
@@ -242,6 +245,8 @@ pub enum OperationalOp {
     FileApplied(String),
     /// Asks the job of a schedule for an additional run.
     RunNow(JobId),
+    /// Changes the alert `id`.
+    Alert { id: String, change: AlertOp },
 }
 
 impl OperationalOp {
@@ -375,6 +380,7 @@ impl OperationalState {
             }
             OperationalOp::RemovalDone(done) => changes.extend(self.removals.finish(*done)),
             OperationalOp::EraseKey(_) => {}
+            OperationalOp::Alert { id, change } => changes.extend(self.alerts.apply(id, change)),
             OperationalOp::FileApplied(hash) => changes.push(self.applied_files.add(hash)),
             OperationalOp::As2(change) => self.as2_messages.apply(change, revision, at, changes)?,
             OperationalOp::Login(change) => self.refused_logins.apply(change, at, changes),
@@ -412,6 +418,7 @@ impl OperationalState {
 
         Ok(key.starts_with(STATE_PREFIX.as_bytes())
             || self.leases.restore(key, row)?
+            || self.alerts.restore(key, row)?
             || self.handlers.restore(key, row)?
             || self.journals.0.restore(key, row)?
             || self.totp.restore(key, row)?
