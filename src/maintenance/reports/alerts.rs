@@ -243,7 +243,7 @@ impl Wording<'_> {
     fn edit(&self, label: &str) -> Remedy {
         let ObjectKey { kind, name } = &self.alert.subject;
         let arguments = match (self.alert.cause, kind) {
-            (Cause::LoginRefused, Kind::Storage) if self.credential() == "password" => " --password-stdin",
+            (Cause::LoginRefused, Kind::Storage) if self.credential() == "password" => " --password-file -",
             _ => " OPTIONS",
         };
         self.remedy(RemedyAction::Edit, label, format!("{kind} set {name}{arguments}"))
