@@ -70,7 +70,7 @@ impl Components {
     /// Returns the objects with which a job is known to fail on this node.
     fn unusable_objects(&self, view: &View) -> BTreeSet<ObjectKey> {
         let mut objects = BTreeSet::new();
-        for name in self.probes.failed() {
+        for name in self.probes.unusable() {
             objects.insert(ObjectKey::new(Kind::Storage, &name));
         }
         for (name, _) in self.scanners.recent_failures() {

@@ -127,7 +127,7 @@ fn nodes_and_storages_share_the_pause_after_a_refused_login() {
             .assert_ok();
     }
     await_list("every probe has failed", &|listed| {
-        listed.contains("no login is tried before") && !listed.contains("\"pending\"")
+        listed.contains("logins are paused") && !listed.contains("\"pending\"")
     });
     // The second attempt follows after a minute.
     assert!(server.connections() <= 2, "{}", server.log());
@@ -137,6 +137,6 @@ fn nodes_and_storages_share_the_pause_after_a_refused_login() {
         cluster.cli(1, &["storage", "test", name], b"").assert_ok();
     }
     await_list("the pause has ended", &|listed| {
-        listed.contains("bank-in") && !listed.contains("no login is tried before")
+        listed.contains("bank-in") && !listed.contains("logins are paused")
     });
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use argosy_util::error::{Explain, Message};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -71,8 +72,51 @@ pub struct StorageReport {
     pub state: StorageState,
     /// The details, unless the storage is healthy or pending.
     pub reason: Option<String>,
+    /// The type of what the probe has found wrong.
+    pub cause: Option<Cause>,
+    /// The end of a pause that protects the login from being locked.
+    pub retry_at: Option<UnixMillis>,
     /// How the node uses the storage, if it is an object store.
     pub object_store: Option<ObjectStoreReport>,
+}
+
+/// Why a storage or a server cannot be used for any file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unavailability {
+    /// One for which [`Cause::is_outage`] holds.
+    pub cause: Cause,
+    /// The innermost error.
+    pub detail: Message,
+    /// The end of a pause that protects the login from being locked.
+    pub retry_at: Option<UnixMillis>,
+}
+
+impl Unavailability {
+    /// Describes something that may be tried again at any time.
+    pub fn new(cause: Cause, detail: impl Explain) -> Self {
+        Self {
+            cause,
+            detail: detail.explain(),
+            retry_at: None,
+        }
+    }
+}
+
+impl Explain for Unavailability {
+    fn explain(&self) -> Message {
+        let mut message = self.detail.clone();
+        if self.retry_at.is_some() {
+            message.detail += " (so that the user is not locked out, logins are paused, unless you change the \
+                               credential or a test of it succeeds)";
+        }
+        message
+    }
+}
+
+impl Display for Unavailability {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        Display::fmt(&self.explain(), f)
+    }
 }
 
 /// A node's connection to a gateway.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use argosy_cluster::NodeId;
 use argosy_model::catalog::OperationalOp;
 use argosy_model::catalog::tables::refused_logins::{Certainty, LoginOp, RefusedLogin};
+use argosy_model::health::Unavailability;
 use argosy_util::crypto::sha256;
 use argosy_util::error::Message;
 use parking_lot::Mutex;
@@ -133,7 +134,7 @@ impl Logins {
     ///
     /// # Errors
     /// Fails during the pause after a refusal, with the reason and the end of the pause.
-    pub async fn begin(&self, credential: CredentialId, initiator: Initiator) -> Result<Login, Message> {
+    pub async fn begin(&self, credential: CredentialId, initiator: Initiator) -> Result<Login, Unavailability> {
         let mut turn = None;
         if initiator == Initiator::Cluster {
             self.commit_pending(&credential).await;
@@ -141,7 +142,7 @@ impl Logins {
             if let Some(refusal) = self.refusal(&credential)
                 && self.node.clock.now() < refusal.retry_at
             {
-                return Err(refusal.to_message());
+                return Err(refusal.into());
             }
         }
 
@@ -299,14 +300,13 @@ impl Login {
     }
 
     /// Records that the server has refused the credential. Returns `reason` with the end of the pause.
-    pub async fn record_refusal(self, reason: Message, certainty: Certainty) -> Message {
+    pub async fn record_refusal(self, reason: Message, certainty: Certainty) -> Unavailability {
         let logins = &self.logins;
         let earlier = logins.refusal(&self.credential).map_or(0, |refusal| refusal.count);
         let refusal = RefusedLogin::new(earlier.saturating_add(1), reason, certainty, logins.node.clock.now());
-        let message = refusal.to_message();
 
-        logins.add_pending(&self.credential, refusal);
+        logins.add_pending(&self.credential, refusal.clone());
         logins.commit_pending(&self.credential).await;
-        message
+        refusal.into()
     }
 }

@@ -44,6 +44,11 @@ pub fn untrusted_certificate<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a
     }
 }
 
+/// Returns whether a TLS handshake has failed because the peer's certificate was rejected.
+pub fn is_untrusted(error: &(dyn Error + 'static)) -> bool {
+    matches!(tls_cause(error), Some(rustls::Error::InvalidCertificate(_)))
+}
+
 /// Returns whether the peer has answered a TLS handshake in another protocol.
 pub fn is_not_tls(error: &(dyn Error + 'static)) -> bool {
     tls_cause(error) == Some(&InvalidMessage::InvalidContentType.into())

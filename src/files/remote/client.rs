@@ -3,7 +3,9 @@
 //! A path is raw bytes with `/` as the separator and no final `/` (except the root). It is absolute if it starts with
 //! `/`, and otherwise relative to the login folder, which is `.`. For HTTP, both kinds start at the storage's URL.
 
+use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Unavailability;
 use argosy_net::dial::DialStep;
 use argosy_storage::{FileType, Restriction, StorageError};
 use argosy_util::connection;
@@ -49,6 +51,10 @@ pub enum RemoteError {
     #[error("the login was refused: {0}")]
     #[hint(transparent)]
     LoginRefused(Message),
+    /// Like [`Self::LoginRefused`], after the cluster has counted the refusal and paused its logins.
+    #[error("the login was refused: {0}")]
+    #[hint(transparent)]
+    LoginPaused(Unavailability),
     /// The server has received the credentials, and then closed the connection or reported a temporary failure.
     #[error("the login failed: {0}")]
     #[hint(transparent)]
@@ -75,6 +81,11 @@ impl RemoteError {
     /// Returns whether the server has answered and declined.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Failed(_) | Self::Denied(_) | Self::Unsupported(_))
+    }
+
+    /// Returns whether the credentials were rejected, now or before the current pause.
+    pub fn is_refused_login(&self) -> bool {
+        matches!(self, Self::LoginRefused(_) | Self::LoginPaused(_))
     }
 
     /// Converts the error. A refusal gets the advice for the restriction that is `suspected` to be its cause.
@@ -112,6 +123,20 @@ impl From<RemoteError> for StorageError {
             RemoteError::InvalidName(message) => Self::InvalidName(message),
             RemoteError::Busy(_) => Self::Busy(error.explain()),
             _ => Self::Io(error.explain()),
+        }
+    }
+}
+
+impl From<RemoteError> for Unavailability {
+    /// Converts an error that has occurred for the server as a whole.
+    fn from(error: RemoteError) -> Self {
+        match error {
+            RemoteError::LoginPaused(pause) => pause,
+            RemoteError::LoginRefused(detail) => Self::new(Cause::LoginRefused, detail),
+            RemoteError::Untrusted(detail) => Self::new(Cause::Untrusted, detail),
+            RemoteError::Unreachable(_) | RemoteError::LoginFailed(_) => Self::new(Cause::Unreachable, error),
+            RemoteError::Full => Self::new(Cause::Full, error),
+            _ => Self::new(Cause::Blocked, error),
         }
     }
 }

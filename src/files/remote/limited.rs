@@ -87,17 +87,17 @@ impl Connector for LimitedConnector {
         let credential = self.identify().await?;
         *self.credential.lock() = Some(credential.clone());
         let login = self.logins.begin(credential, self.initiator).await;
-        let login = login.map_err(RemoteError::LoginRefused)?;
+        let login = login.map_err(RemoteError::LoginPaused)?;
 
         match self.inner.connect(observer).await {
             Ok(client) => {
                 login.record_success().await;
                 Ok(client)
             }
-            Err(RemoteError::LoginRefused(reason)) => Err(RemoteError::LoginRefused(
+            Err(RemoteError::LoginRefused(reason)) => Err(RemoteError::LoginPaused(
                 login.record_refusal(reason, Certainty::Certain).await,
             )),
-            Err(RemoteError::LoginFailed(reason)) => Err(RemoteError::LoginRefused(
+            Err(RemoteError::LoginFailed(reason)) => Err(RemoteError::LoginPaused(
                 login.record_refusal(reason, Certainty::Uncertain).await,
             )),
             Err(error) => Err(error),

@@ -165,7 +165,7 @@ impl Pool {
             // Some servers refuse a login that exceeds their limit on connections. Only an attempt without other
             // connections can tell that from a wrong credential, and few attempts are allowed.
             if let Some((error, until)) = &state.failure
-                && (Instant::now() < *until || matches!(error, RemoteError::LoginRefused(_)) && state.leased > 0)
+                && (Instant::now() < *until || error.is_refused_login() && state.leased > 0)
             {
                 return Err(error.clone());
             }

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use argosy_model::catalog::tables::alerts::Cause;
+use argosy_model::health::Unavailability;
 use argosy_storage::{FileType, ProbeError, ProbeTarget};
 use argosy_util::error::{Explain, Message};
 use futures_util::future::BoxFuture;
@@ -33,7 +35,10 @@ pub struct Probe {
 
 struct Check {
     result: Result<(), ProbeError>,
+    started_at: Instant,
     at: Instant,
+    /// Whether another node has failed to reach the server since this success.
+    is_doubted: bool,
     /// [`Pool::is_working`] after the check. If it changes, a client has noticed an outage or its end.
     was_working: bool,
 }
@@ -57,12 +62,20 @@ impl Probe {
                 Ok(()) => CHECK_INTERVAL,
                 Err(_) => RETRY_INTERVAL,
             };
-            last.at.elapsed() >= interval || last.was_working != self.pool.is_working()
+            last.is_doubted || last.at.elapsed() >= interval || last.was_working != self.pool.is_working()
         })
     }
 
     async fn check_server(&self) -> Result<(), ProbeError> {
-        let unreachable = |error: RemoteError| ProbeError::Unreachable(error.explain());
+        let unreachable = |error: RemoteError| {
+            // The text names the type too, because the state of the storage does not.
+            let mut unavailability = Unavailability::from(error.clone());
+            unavailability.detail = match error {
+                RemoteError::LoginPaused(pause) => RemoteError::LoginRefused(pause.detail).explain(),
+                error => error.explain(),
+            };
+            ProbeError::Server(unavailability)
+        };
         let client = match self.pool.get().await {
             Err(RemoteError::Busy(_)) if self.pool.is_working() => return Ok(()),
             client => client.map_err(unreachable)?,
@@ -71,10 +84,13 @@ impl Probe {
             return client.ping().await.map_err(unreachable);
         };
         match client.stat(root.as_bytes()).await.map(|found| found.file_type) {
-            Ok(FileType::File) | Err(RemoteError::NotFound) => Err(ProbeError::Unreachable(Message::hinted(
-                format!("the remote server has no folder `{root}`"),
-                "create it, or correct `root`",
-            ))),
+            Ok(FileType::File) | Err(RemoteError::NotFound) => {
+                let detail = Message::hinted(
+                    format!("the remote server has no folder `{root}`"),
+                    "create it, or correct `root`",
+                );
+                Err(ProbeError::Server(Unavailability::new(Cause::Blocked, detail)))
+            }
             // A login that may only upload often cannot query its folder.
             Ok(_) | Err(RemoteError::Denied(_) | RemoteError::Unsupported(_) | RemoteError::Failed(_)) => Ok(()),
             Err(error) => Err(unreachable(error)),
@@ -90,12 +106,15 @@ impl ProbeTarget for Probe {
             {
                 let probe = self.clone();
                 tokio::spawn(async move {
+                    let started_at = Instant::now();
                     let result = probe.check_server().await;
                     let at = Instant::now();
                     let was_working = probe.pool.is_working();
                     *probe.last.lock() = Some(Check {
                         result,
+                        started_at,
                         at,
+                        is_doubted: false,
                         was_working,
                     });
                     drop(running);
@@ -115,6 +134,17 @@ impl ProbeTarget for Probe {
     fn end_backoff(&self) {
         self.pool.end_backoff();
         self.last.lock().take_if(|last| last.result.is_err());
+    }
+
+    fn confirm_within(&self, age: Duration) -> bool {
+        let mut last = self.last.lock();
+        let Some(last) = last.as_mut().filter(|last| last.result.is_ok()) else {
+            return false;
+        };
+
+        let is_recent = last.started_at.elapsed() <= age;
+        last.is_doubted |= !is_recent;
+        is_recent
     }
 
     fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
@@ -166,5 +196,23 @@ mod tests {
         drop(pool.get().await.unwrap());
         assert_eq!(probe.check().await, Ok(()));
         assert_eq!(server.logins.load(SeqCst), 3);
+    }
+
+    #[tokio::test]
+    async fn success_from_before_the_failure_of_another_node_is_checked_again() {
+        let (server, pool) = pool(1, Duration::from_secs(60));
+        let probe = Probe::new(pool.clone(), None, false);
+        assert_eq!(probe.check().await, Ok(()));
+        assert!(probe.confirm_within(Duration::from_secs(3600)));
+
+        server.dead_logins.store(1, SeqCst);
+        server.refuses.store(true, SeqCst);
+        assert_eq!(probe.check().await, Ok(()));
+        assert!(!probe.confirm_within(Duration::ZERO));
+
+        let_pass(&pool, Duration::from_secs(1));
+        let checked = probe.check().await;
+        assert!(matches!(checked, Err(ProbeError::Server(found)) if found.cause == Cause::LoginRefused));
+        assert!(!probe.confirm_within(Duration::from_secs(3600)));
     }
 }

@@ -1,7 +1,9 @@
 //! The error type of all operations on files. The protocols map it to their status codes.
 
 use argosy_model::catalog::Operation;
+use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::close_reason::CloseReason;
+use argosy_model::health::Unavailability;
 use argosy_util::error::{Message, explained};
 
 /// Error returned by a backend, or by the policy that it consults.
@@ -107,6 +109,18 @@ pub enum StorageError {
     #[error("{0}")]
     #[hint(transparent)]
     Io(Message),
+}
+
+impl From<StorageError> for Unavailability {
+    /// Converts an error that has occurred for the storage as a whole.
+    fn from(error: StorageError) -> Self {
+        let cause = match error {
+            StorageError::Io(_) => Cause::Unreachable,
+            StorageError::Full | StorageError::QuotaExceeded(_) => Cause::Full,
+            _ => Cause::Blocked,
+        };
+        Self::new(cause, error)
+    }
 }
 
 impl StorageError {

@@ -4,7 +4,9 @@
 //! node looks up. The name is new each time, so a copy of the storage cannot contain it and no cache has an entry for
 //! it.
 
-use argosy_model::health::ObjectStoreReport;
+use std::time::Duration;
+
+use argosy_model::health::{ObjectStoreReport, Unavailability};
 use argosy_util::error::{Message, explained};
 use futures_util::future::BoxFuture;
 
@@ -16,6 +18,10 @@ pub enum ProbeError {
     #[error("{0}")]
     #[hint(transparent)]
     Unreachable(Message),
+    /// A remote server cannot be used.
+    #[error("{0}")]
+    #[hint(transparent)]
+    Server(Unavailability),
     /// The storage can be read but not written.
     #[error("{}", .0.detail)]
     #[hint("{}", unwritable_hint(.0))]
@@ -87,6 +93,12 @@ pub trait ProbeTarget: Send + Sync {
 
     /// Forgets a failure to connect, so that the next check or operation contacts the server.
     fn end_backoff(&self) {}
+
+    /// Returns `false` if a check would only repeat a result that is not a success from within the last `age`. An older
+    /// success is then checked again.
+    fn confirm_within(&self, _age: Duration) -> bool {
+        true
+    }
 
     /// Returns how this node uses the storage, if it is an object store.
     fn object_store(&self) -> Option<ObjectStoreReport> {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Unavailability;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -102,7 +103,7 @@ pub trait FileWriter: Send {
 #[async_trait]
 pub trait TransferBackend: Send + Sync {
     /// Fails if the storage as a whole does not respond.
-    async fn check_available(&self) -> Result<(), StorageError>;
+    async fn check_available(&self) -> Result<(), Unavailability>;
 
     /// Lets the next request connect at once, even if the server has refused the last login.
     fn end_backoff(&self) {}

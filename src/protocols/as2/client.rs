@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::tables::refused_logins::Certainty;
 use argosy_model::catalog::{As2Settings, HttpUrl, Kind};
+use argosy_model::health::Unavailability;
 use argosy_net::dial::{AddressPolicy, Dialer};
 use argosy_net::http_client::{self, OpenError, Tls};
 use argosy_net::outbound::client_config;
 use argosy_node::logins::{Initiator, Login};
-use argosy_util::connection::describe;
+use argosy_util::connection::{describe, is_untrusted, tls_cause};
 use argosy_util::error::{Explain, Message};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -29,6 +31,17 @@ use crate::{As2, As2Partner, Error, spelling};
 /// Time allowed for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_URL_BYTES: usize = 2048;
+const TLS_HINT: &str = "if the server has a private CA, set `as2.tls.ca_certificates` (--as2-ca-file); to trust only \
+    its certificate, confirm the fingerprint and set `as2.tls.pinned_certificates` (--as2-pinned-certificate)";
+
+/// Classifies the failure of a TLS handshake.
+fn handshake_cause(error: &std::io::Error) -> Cause {
+    match tls_cause(error) {
+        Some(_) if is_untrusted(error) => Cause::Untrusted,
+        Some(_) => Cause::Blocked,
+        None => Cause::Unreachable,
+    }
+}
 
 /// Compares the hosts as they are written, because the dialer resolves that text.
 fn has_same_origin(url: &HttpUrl, other: &HttpUrl) -> bool {
@@ -106,7 +119,7 @@ pub struct Reply {
     /// Empty if it is too large or incomplete.
     pub body: Bytes,
     /// Set if the partner has refused our password, to why and until when it is not sent again.
-    pub refused_login: Option<Message>,
+    pub refused_login: Option<Unavailability>,
 }
 
 impl As2 {
@@ -133,10 +146,7 @@ impl As2 {
         let url = partner.spec.url.as_ref().map(HttpUrl::to_string).unwrap_or_default();
         let credential = self.logins.identify(&[tenant.as_bytes(), url.as_bytes(), pair]);
         let credential = credential.map_err(Error::Unavailable)?;
-        self.logins
-            .begin(credential, initiator)
-            .await
-            .map_err(Error::Unavailable)
+        self.logins.begin(credential, initiator).await.map_err(Error::Server)
     }
 
     pub(crate) async fn connect(
@@ -165,8 +175,9 @@ impl As2 {
         let host = url.host().to_ascii_lowercase();
         let port = url.port();
 
-        let failed = |reason: &dyn Explain| {
-            Error::Unavailable(Message::caused(format_args!("cannot connect to {host}:{port}"), reason))
+        let failed = |cause: Cause, reason: &dyn Explain| {
+            let detail = Message::caused(format_args!("cannot connect to {host}:{port}"), reason);
+            Error::Server(Unavailability::new(cause, detail))
         };
 
         let dialer = Dialer {
@@ -186,7 +197,7 @@ impl As2 {
                 .unseal(Kind::Partner, &partner.name, spec.tls.client_key.as_ref())
                 .await?;
             let config = client_config(&spec.tls, key.as_ref().map(|key| &key[..]))
-                .map_err(|error| failed(&error.to_string()))?;
+                .map_err(|error| failed(Cause::Blocked, &error.to_string()))?;
             tls = Some(Tls {
                 config: Arc::new(config),
                 host: &host,
@@ -195,16 +206,12 @@ impl As2 {
         }
 
         let socket = dialer.connect(&host, port, &|_| {}).await;
-        let socket = socket.map_err(|error| Error::Unavailable(error.explain()))?;
+        let socket = socket.map_err(|error| Error::Server(Unavailability::new(Cause::Unreachable, error)))?;
 
         let opened = http_client::Connection::open(&dialer, socket, tls).await;
         let connection = opened.map_err(|error| match error {
-            OpenError::Tls(error) => failed(&Message::hinted(
-                error.to_string(),
-                "if the server has a private CA, set `as2.tls.ca_certificates` (--as2-ca-file); to trust only its \
-                 certificate, confirm the fingerprint and set `as2.tls.pinned_certificates` (--as2-pinned-certificate)",
-            )),
-            error => failed(&error.to_string()),
+            OpenError::Tls(error) => failed(handshake_cause(&error), &Message::hinted(error.to_string(), TLS_HINT)),
+            error => failed(Cause::Unreachable, &error.to_string()),
         })?;
 
         let authority = url.uri().authority().map_or("", |authority| authority.as_str());

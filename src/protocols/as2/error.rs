@@ -3,6 +3,7 @@
 use std::io;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Unavailability;
 use argosy_util::error::{Explain, Message, explained};
 use argosy_vfs::VfsError;
 
@@ -17,6 +18,10 @@ pub enum Error {
     #[error("{0}")]
     #[hint(transparent)]
     Unavailable(Message),
+    /// No request can be sent to the partner's server.
+    #[error("{0}")]
+    #[hint(transparent)]
+    Server(Unavailability),
     /// Another request has changed the state of the message.
     #[error("the message is being handled by another request")]
     Conflict,

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
+use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::tables::as2_messages::{As2State, As2Verdict, MessageKey, Outbound};
 use argosy_model::catalog::{As2Digest, As2Receipt, As2Sending, As2Settings, View};
+use argosy_model::health::Unavailability;
 use argosy_model::ids::Name;
 use argosy_node::logins::Initiator;
 use argosy_util::error::{Explain, Message, explained};
@@ -64,10 +66,14 @@ pub enum SendError {
     /// The file could not be read.
     #[error(transparent)]
     Source(io::Error),
-    /// The partner or this node cannot work at present.
+    /// This node cannot send the message at present.
     #[error("{0}")]
     #[hint(transparent)]
     Unavailable(Message),
+    /// No message can be sent to the partner at present.
+    #[error("{0}")]
+    #[hint(transparent)]
+    Server(Unavailability),
     /// The partner's server has rejected the request, and does not have the file.
     #[error("{0}")]
     #[hint(transparent)]
@@ -86,8 +92,23 @@ pub enum SendError {
 
 impl From<Error> for SendError {
     fn from(error: Error) -> Self {
-        Self::Unavailable(error.explain())
+        match error {
+            Error::Server(unavailability) => Self::Server(unavailability),
+            error => Self::Unavailable(error.explain()),
+        }
     }
+}
+
+fn no_valid_certificate() -> SendError {
+    let detail = Message::hinted(
+        "the partner's certificate has expired or is not valid yet",
+        "ask for a new one",
+    );
+    SendError::Server(Unavailability::new(Cause::Blocked, detail))
+}
+
+fn no_target() -> SendError {
+    SendError::Unavailable("the partner is disabled, or has no `as2.url`".into())
 }
 
 impl Outgoing<'_> {
@@ -236,6 +257,18 @@ impl As2 {
         self.send_for(Initiator::Cluster, file, content).await
     }
 
+    /// Fails if a message to `partner` would fail before its request begins. Connects, but sends nothing.
+    pub async fn check_available(&self, partner: &Name) -> Result<(), SendError> {
+        let partner = As2Partner::find(&self.node.view(), partner).ok_or_else(no_target)?;
+        let url = partner.spec.url.as_ref().ok_or_else(no_target)?;
+        if partner.spec.send.encrypt && partner.spec.recipient(self.node.clock.now()).is_none() {
+            return Err(no_valid_certificate());
+        }
+
+        self.connect(&partner, url, Initiator::Cluster).await?;
+        Ok(())
+    }
+
     async fn send_for(
         &self,
         initiator: Initiator,
@@ -247,8 +280,7 @@ impl As2 {
         let target = partner
             .as_ref()
             .and_then(|partner| Some((partner, partner.spec.url.as_ref()?)));
-        let (partner, url) =
-            target.ok_or_else(|| SendError::Unavailable("the partner is disabled, or has no `as2.url`".into()))?;
+        let (partner, url) = target.ok_or_else(no_target)?;
         if let Some(progress) = self.progress_without_request(partner, &key).await? {
             return Ok(progress);
         }
@@ -352,12 +384,8 @@ impl As2 {
         };
 
         if partner.send.encrypt {
-            let reason = Message::hinted(
-                "the partner's certificate has expired or is not valid yet",
-                "ask for a new one",
-            );
             let recipient = partner.recipient(packer.now);
-            packer.recipient = Some(recipient.ok_or(SendError::Unavailable(reason))?);
+            packer.recipient = Some(recipient.ok_or_else(no_valid_certificate)?);
         }
 
         if partner.send.sign {
@@ -428,13 +456,13 @@ impl As2 {
         if let Some(reason) = failure.clone()
             && (is_busy || is_rejected)
         {
-            let outage = refused_login.or_else(|| is_busy.then(|| Message::new(reason.clone())));
+            let outage = refused_login.or_else(|| is_busy.then(|| Unavailability::new(Cause::Blocked, &reason)));
             let message = self
                 .update(key, &|message| message.sends = message.sends.saturating_sub(1))
                 .await?;
             return match outage {
                 _ if message.is_held || message.verdict.is_some() => Ok(Progress::Waiting),
-                Some(outage) => Err(SendError::Unavailable(outage)),
+                Some(outage) => Err(SendError::Server(outage)),
                 None if message.sends == 0 => Err(SendError::Rejected(Message::new(reason))),
                 None => Err(self
                     .give_up(

@@ -27,6 +27,9 @@
 mod protocol;
 mod record;
 
+use std::any::Any;
+use std::sync::Arc;
+
 use argosy_util::error::{Explain, Message};
 
 pub use self::protocol::{Outcome, Protocol};
@@ -55,22 +58,35 @@ pub enum FaultKind {
 }
 
 /// The failure of an operation on a source or a destination.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
 pub struct Fault {
     /// What the failure means for the file.
     pub kind: FaultKind,
     /// The description for the operator.
     pub message: Message,
+    /// What the caller of the protocol knows about the cause, in a type of its own. Comparisons ignore it.
+    pub origin: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Fault {
     /// Returns a fault with the detail and the hint of `cause`.
     pub fn new(kind: FaultKind, cause: impl Explain) -> Self {
-        let message = cause.explain();
-        Self { kind, message }
+        Self {
+            kind,
+            message: cause.explain(),
+            origin: None,
+        }
     }
 }
+
+impl PartialEq for Fault {
+    fn eq(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.message == other.message
+    }
+}
+
+impl Eq for Fault {}
 
 impl Explain for Fault {
     fn explain(&self) -> Message {

@@ -154,6 +154,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             };
 
             record.error = Some(fault.to_string().chars().take(MAX_ERROR_CHARS).collect());
+            record.has_met_outage = fault.kind == FaultKind::Outage;
             record.attempts = record.attempts.saturating_add((fault.kind != FaultKind::Outage).into());
             let attempts = record.attempts;
 
@@ -213,6 +214,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             record.stage = Stage::Delivered;
             record.attempts = 0;
             record.error = None;
+            record.has_met_outage = false;
             record.destinations.clear();
             self.save(record).await?;
         }

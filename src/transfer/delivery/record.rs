@@ -92,6 +92,9 @@ pub struct Record<H> {
     pub attempts: u32,
     /// Why the last attempt failed.
     pub error: Option<String>,
+    /// Whether that error is an outage, which is not the fault of this file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_met_outage: bool,
     /// The progress by the key of the destination, while the stage is [`Stage::Sending`].
     pub destinations: BTreeMap<String, Progress<H>>,
     /// Temporary objects that are no longer needed.
@@ -110,6 +113,7 @@ impl<H: Clone> Record<H> {
             hold: None,
             attempts: 0,
             error: None,
+            has_met_outage: false,
             destinations: BTreeMap::new(),
             garbage: Vec::new(),
             is_put_back: false,

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Unavailability;
 use argosy_storage::{
     ByteStream, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, MountedPath, Move, Request, Restriction, StorageError,
     TemporaryState, TransferBackend,
@@ -150,7 +151,7 @@ impl TransferBackend for RemoteBackend {
         self.server.pool.end_backoff();
     }
 
-    async fn check_available(&self) -> Result<(), StorageError> {
+    async fn check_available(&self) -> Result<(), Unavailability> {
         self.server.run_repeatable(b"", |client, _| client.ping()).await?;
         Ok(())
     }

@@ -419,6 +419,10 @@ impl ProbeTarget for Probe {
         self.inner.end_backoff();
     }
 
+    fn confirm_within(&self, age: std::time::Duration) -> bool {
+        self.inner.confirm_within(age)
+    }
+
     fn object_store(&self) -> Option<ObjectStoreReport> {
         self.inner.object_store()
     }

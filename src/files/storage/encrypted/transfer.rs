@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Unavailability;
 use argosy_util::error::Explain;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -217,7 +218,7 @@ impl TransferBackend for EncryptedBackend {
         self.inner.end_backoff();
     }
 
-    async fn check_available(&self) -> Result<(), StorageError> {
+    async fn check_available(&self) -> Result<(), Unavailability> {
         self.inner.check_available().await
     }
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Unavailability;
 use argosy_util::error::Explain;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -192,11 +193,11 @@ impl FileWriter for Writer {
 
 #[async_trait]
 impl TransferBackend for PosixBackend {
-    async fn check_available(&self) -> Result<(), StorageError> {
+    async fn check_available(&self) -> Result<(), Unavailability> {
         let posix = self.posix.clone();
         let storage = self.storage.clone();
         let open = move || posix.open_root(&storage).map(drop);
-        self.posix.pool(&self.storage).run(open).await
+        Ok(self.posix.pool(&self.storage).run(open).await?)
     }
 
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use argosy_cluster::NodeId;
 use argosy_events::metrics::Samples;
+use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{Object, Storage, View};
+use argosy_model::clock::UnixMillis;
 use argosy_model::health::{StorageReport, StorageState};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
@@ -98,6 +100,8 @@ struct ProbeResult {
     started_at: Instant,
     state: StorageState,
     reason: Option<String>,
+    cause: Option<Cause>,
+    retry_at: Option<UnixMillis>,
     /// When the current series of failed probes was detected.
     failed_since: Option<Instant>,
     /// Whether each member saw this node's marker when it last answered.
@@ -205,7 +209,12 @@ impl StorageProbes {
         let entry = self.wait_for_entry(request, |_| true).await?;
         let age = match request.question {
             Question::HasMarker(marker) => return entry.target.has_marker(marker).await.ok(),
-            Question::PassedWithin(age) => age,
+            Question::PassedWithin(age) if entry.target.confirm_within(age) => age,
+            // The probe of a remote server repeats an earlier result. The sender will ask again.
+            Question::PassedWithin(_) => {
+                entry.wake.notify_one();
+                return None;
+            }
             Question::PassesRetry => {
                 entry.target.end_backoff();
                 Duration::ZERO
@@ -240,6 +249,8 @@ impl StorageProbes {
             let report = StorageReport {
                 state: current.map_or(StorageState::Pending, |result| result.state),
                 reason: current.and_then(|result| result.reason.clone()),
+                cause: current.and_then(|result| result.cause),
+                retry_at: current.and_then(|result| result.retry_at),
                 object_store: entry.target.object_store(),
             };
             (name.clone(), report)
@@ -248,6 +259,8 @@ impl StorageProbes {
             let report = StorageReport {
                 state: StorageState::Disabled,
                 reason: Some("its partner is disabled".to_owned()),
+                cause: None,
+                retry_at: None,
                 object_store: None,
             };
             (name.clone(), report)
@@ -282,8 +295,23 @@ impl StorageProbes {
         used.peek().is_some() && used.all(|storage| failed.contains(&storage.name))
     }
 
+    /// Returns the storages for which jobs should leave this node.
+    ///
+    /// The nodes notice the failure of a remote server minutes apart, so it counts only once another node has reached
+    /// the server since.
+    pub fn unusable(&self) -> Vec<Name> {
+        let mut failed = self.failed();
+
+        let storages = self.0.borrow();
+        failed.retain(|name| {
+            let entry = storages.entries.get(name);
+            entry.is_some_and(|entry| !entry.storage.spec.is_remote() || entry.healthy_peer.is_some())
+        });
+        failed
+    }
+
     /// Returns the storages that have failed their latest probe.
-    pub fn failed(&self) -> Vec<Name> {
+    fn failed(&self) -> Vec<Name> {
         let storages = self.0.borrow();
         let has_failed = |entry: &&Entry| entry.result.as_ref().is_some_and(|result| result.state.is_failure());
         let failed = storages.entries.values().filter(has_failed);
@@ -348,11 +376,27 @@ enum Fault {
 impl Fault {
     fn state(&self) -> StorageState {
         match self {
-            Self::Access(ProbeError::Unreachable(_)) => StorageState::Unreachable,
+            Self::Access(ProbeError::Unreachable(_) | ProbeError::Server(_)) => StorageState::Unreachable,
             Self::Access(ProbeError::Unwritable(_) | ProbeError::UploadsRefused(_)) => StorageState::Unwritable,
             Self::Access(ProbeError::Full | ProbeError::BelowReserve(_)) => StorageState::Full,
             Self::Access(ProbeError::ClockSkew(_)) => StorageState::ClockSkew,
             Self::Access(ProbeError::Replaced(_)) | Self::NotShared { .. } => StorageState::NotShared,
+        }
+    }
+
+    fn cause(&self) -> Cause {
+        match self {
+            Self::Access(ProbeError::Server(unavailability)) => unavailability.cause,
+            Self::Access(ProbeError::Unreachable(_)) => Cause::Unreachable,
+            Self::Access(ProbeError::Full | ProbeError::BelowReserve(_)) => Cause::Full,
+            _ => Cause::Blocked,
+        }
+    }
+
+    fn retry_at(&self) -> Option<UnixMillis> {
+        match self {
+            Self::Access(ProbeError::Server(unavailability)) => unavailability.retry_at,
+            _ => None,
         }
     }
 }
@@ -464,17 +508,19 @@ impl Prober {
         }
 
         let Finding { fault, sharing } = finding;
+        let state = fault.as_ref().map_or(StorageState::Healthy, Fault::state);
         // A storage that has not responded would only make this wait as well.
-        if !matches!(fault, Some(Fault::Access(ProbeError::Unreachable(_)))) {
+        if state != StorageState::Unreachable {
             let _ = timeout(limits::STORAGE_ACCESS_TIMEOUT, self.entry.target.conclude(sharing)).await;
         }
 
-        let state = fault.as_ref().map_or(StorageState::Healthy, Fault::state);
         ProbeResult {
             revision: self.entry.storage.revision,
             started_at,
             state,
-            reason: fault.map(|fault| fault.to_string()),
+            reason: fault.as_ref().map(Fault::to_string),
+            cause: fault.as_ref().map(Fault::cause),
+            retry_at: fault.as_ref().and_then(Fault::retry_at),
             failed_since: state.is_failure().then(|| failed_since.unwrap_or_else(Instant::now)),
             sightings,
         }
@@ -620,6 +666,8 @@ mod tests {
                 started_at,
                 state,
                 reason: None,
+                cause: None,
+                retry_at: None,
                 failed_since: None,
                 sightings: BTreeMap::new(),
             };
@@ -643,6 +691,48 @@ mod tests {
             assert!(entry.wake.notified().now_or_never().is_some(), "no probe was requested");
             finish(state, Instant::now());
             assert_eq!(answer.await, Some(passed), "{state:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn jobs_leave_for_a_remote_server_only_if_another_node_has_reached_it() {
+        let own = object("files", Storage::default());
+        let remote = serde_json::json!({"type": "sftp", "host": "bank", "username": "us"});
+        let remote = object("files", serde_json::from_value::<Storage>(remote).unwrap());
+        let vfs = Vfs::new(
+            Arc::new(Arc::<View>::default),
+            Clock::system(),
+            Journal::default(),
+            1,
+            VfsHooks::default(),
+        );
+
+        for (storage, healthy_peer, is_unusable) in
+            [(&own, None, true), (&remote, None, false), (&remote, Some("n2"), true)]
+        {
+            let result = ProbeResult {
+                revision: storage.revision,
+                started_at: Instant::now(),
+                state: StorageState::Unreachable,
+                reason: None,
+                cause: None,
+                retry_at: None,
+                failed_since: None,
+                sightings: BTreeMap::new(),
+            };
+            let entry = Entry {
+                storage: storage.clone(),
+                target: vfs.probe_target(&own),
+                wake: Arc::default(),
+                result: Some(result),
+                healthy_peer: healthy_peer.map(str::to_owned),
+            };
+
+            let probes = StorageProbes::default();
+            probes.0.send_modify(|storages| {
+                storages.entries.insert(storage.name.clone(), entry);
+            });
+            assert_eq!(probes.unusable().len(), usize::from(is_unusable), "{healthy_peer:?}");
         }
     }
 }

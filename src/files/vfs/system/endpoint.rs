@@ -10,6 +10,7 @@ use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{
     Durability, Object, ScanFailurePolicy, Storage, StorageBackend, StorageCapabilities, StoragePath,
 };
+use argosy_model::health::Unavailability;
 use argosy_model::path::VirtualPath;
 use argosy_storage::{ByteStream, FileVersion, FileWriter, Move, TemporaryState};
 use argosy_util::error::Message;
@@ -73,17 +74,20 @@ impl Endpoint {
     }
 
     /// Fails if the storage as a whole does not respond.
-    pub async fn check_available(&self) -> Result<(), VfsError> {
+    pub async fn check_available(&self) -> Result<(), Unavailability> {
         self.0.backend.check_available().await
     }
 
-    /// Returns whether `error`, which has just occurred, would have occurred for any file. May ask the storage.
-    pub async fn is_outage(&self, error: &VfsError) -> bool {
+    /// Returns why `error`, which has just occurred, would have occurred for any file, if so. May ask the storage.
+    pub async fn find_outage(&self, error: &VfsError) -> Option<Unavailability> {
         match error {
-            VfsError::Busy(_) | VfsError::Full | VfsError::NotScanned(_) | VfsError::Unaudited(_) => true,
-            VfsError::QuotaExceeded(_) => true,
-            VfsError::Io(_) => self.check_available().await.is_err(),
-            _ => false,
+            VfsError::Busy(_)
+            | VfsError::Full
+            | VfsError::NotScanned(_)
+            | VfsError::Unaudited(_)
+            | VfsError::QuotaExceeded(_) => Some(error.clone().into()),
+            VfsError::Io(_) => self.check_available().await.err(),
+            _ => None,
         }
     }
 

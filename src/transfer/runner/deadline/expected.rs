@@ -14,9 +14,9 @@ use argosy_events::filter::Filter;
 use argosy_events::{ArrivalRoute, Event, EventOutcome, EventType, FileVerb, RecordedEvent};
 use argosy_model::catalog::tables::suspensions::Suspension;
 use argosy_model::catalog::{
-    Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, TemporaryNames, Transfer, View,
+    Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, TemporaryNames, Transfer, View, ViewSource,
 };
-use argosy_model::clock::UnixMillis;
+use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
@@ -29,7 +29,7 @@ use serde_json::Value;
 
 use super::{Arrival, Deadline, Visitor, WatchedFolder};
 use crate::schedule::{JobState, ScheduleContext, StateError};
-use crate::select::{Selector, SelectorContext, SourceFile, UsedMarkers};
+use crate::select::{Readers, Selector, SelectorContext, SourceFile, UsedMarkers};
 
 /// Interval at which the configuration and the folder are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,14 +145,14 @@ impl Config {
     }
 
     /// Returns the file that `event`, which was recorded at `time`, has put into the folder of the account, if it counts.
-    fn put_into_folder(&self, event: &Event, time: UnixMillis) -> Option<Arrival> {
+    fn put_into_folder(&self, readers: &Readers, event: &Event, time: UnixMillis) -> Option<Arrival> {
         let location = match event {
             Event::FileOperation(operation) if operation.verb == FileVerb::Arrived => operation.location()?,
             Event::FileOperation(operation) if operation.verb == FileVerb::Moved => operation.target_location()?,
             Event::TransferDelivered { file } => file.target_location()?,
             _ => return None,
         };
-        if !self.counts(&location, time) {
+        if !self.counts(&location, time) || self.is_left_behind(readers, event, &location.path, time) {
             return None;
         }
 
@@ -162,6 +162,24 @@ impl Config {
             _ => location.path,
         };
         Some(Arrival { path, time })
+    }
+
+    /// Returns whether the file of `event` would stay at `path`, although transfers take other files from there.
+    fn is_left_behind(&self, readers: &Readers, event: &Event, path: &VirtualPath, time: UnixMillis) -> bool {
+        // An arrival names the transfers that selected the file then, with the dates and the filters of that time.
+        let size = match event {
+            Event::FileOperation(operation) if !operation.details.pending.is_empty() => return false,
+            Event::TransferDelivered { file } if !file.pending.is_empty() => return false,
+            Event::FileOperation(operation) => operation.details.size,
+            Event::TransferDelivered { file } => Some(file.size),
+            _ => None,
+        };
+        let file = SourceFile::written_at(path.clone(), size.unwrap_or(u64::MAX), time);
+
+        // A marker is never delivered, but `include` can ask for it.
+        let is_expected_marker = !self.spec.include.is_empty() && readers.is_marker(path);
+        let is_upload = !matches!(event, Event::TransferDelivered { .. });
+        !is_expected_marker && readers.leave_behind(&file, is_upload)
     }
 
     /// Returns the source file that `event` is about, if the transfer has taken it and it counts.
@@ -178,6 +196,8 @@ impl Config {
 struct Arrivals {
     config: Config,
     index: Arc<AuditIndex>,
+    views: ViewSource,
+    clock: Clock,
     /// Lists the source of the transfer.
     selector: Option<Selector>,
 }
@@ -211,10 +231,14 @@ impl WatchedFolder for Arrivals {
 
         let path = String::from_utf8_lossy(folder.path.as_bytes());
 
-        // A file that was renamed counts under its first name, at the time of its upload.
+        let readers = Readers::new(&(self.views)(), folder, &self.clock);
+
+        // A file that was renamed counts under its first name, at the time of its upload, if it has counted then.
         let mut uploads = HashMap::<VirtualPath, Arrival>::new();
         let mut note_rename = |recorded: RecordedEvent, time| {
-            if let Some((to, upload)) = config.recounted(&recorded.event, time) {
+            if let Some((to, upload)) = config.recounted(&recorded.event, time)
+                && !config.is_left_behind(&readers, &recorded.event, &upload.path, time)
+            {
                 let first = uploads.remove(&upload.path).unwrap_or(upload);
                 uploads.insert(to, first);
             }
@@ -233,7 +257,7 @@ impl WatchedFolder for Arrivals {
         }
 
         let mut count = |RecordedEvent { event, .. }, time| {
-            if let Some(mut file) = config.put_into_folder(&event, time) {
+            if let Some(mut file) = config.put_into_folder(&readers, &event, time) {
                 if let Event::FileOperation(operation) = &event
                     && operation.details.via == Some(ArrivalRoute::Rename)
                     && let Some(upload) = operation.location().and_then(|to| uploads.get(&to.path))
@@ -435,6 +459,8 @@ impl Job for ExpectedFileJob {
                 let arrivals = Arc::new(Arrivals {
                     config: config.clone(),
                     index: job.index.clone(),
+                    views: job.node.views(),
+                    clock: job.node.clock.clone(),
                     selector: selector.transpose()?,
                 });
 
@@ -465,9 +491,57 @@ impl Job for ExpectedFileJob {
 #[cfg(test)]
 mod tests {
     use argosy_events::{Attribution, TransferredFile};
+    use argosy_model::catalog::testing::object;
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn file_that_the_route_does_not_take_meets_no_deadline() {
+        let storage = Name::parse("files").unwrap();
+        let at = |path: &str| StoragePath::new(&storage, &VirtualPath::parse(path.as_bytes()).unwrap());
+        let orders = json!({"storage": "files", "path": "/acme/in", "include": ["PO-*"], "marker": "READY"});
+        let elsewhere = json!({"storage": "files", "path": "/other", "include": ["PO-*"]});
+        let above = json!({"storage": "files", "path": "/acme"});
+
+        for (source, include, path, counts) in [
+            (&orders, json!([]), "/acme/in/PO-1.csv", true),
+            (&orders, json!([]), "/acme/in/Order.csv", false),
+            (&orders, json!([]), "/acme/in/new/PO-1.csv", false),
+            (&orders, json!([]), "/acme/in/READY", false),
+            (&orders, json!(["READY"]), "/acme/in/READY", true),
+            (&elsewhere, json!([]), "/acme/in/Order.csv", true),
+            (&above, json!([]), "/acme/in/Order.csv", true),
+        ] {
+            let transfer = json!({"source": source, "destinations": [{"storage": "files"}], "after": "delete"});
+            let transfer = object("route", serde_json::from_value::<Transfer>(transfer).unwrap());
+            let mut view = View::default();
+            view.transfers.insert(transfer.name.clone(), transfer);
+
+            let spec = json!({"account": "acme", "cron": "0 6 * * *", "recursive": true, "include": include});
+            let config = Config {
+                spec: serde_json::from_value(spec).unwrap(),
+                folder: Some(at("/acme/in")),
+                transfer: None,
+                transfer_id: None,
+                revisions: Vec::new(),
+                time_zone: "UTC".to_owned(),
+                holidays: Calendar::default(),
+                suspension: None,
+                temporary_names: TemporaryNames::default(),
+            };
+
+            let file = TransferredFile {
+                target_storage: Some(storage.clone()),
+                target: Some(at(path).path),
+                ..TransferredFile::new(storage.clone(), at("/from"), 1)
+            };
+            let clock = Clock::system();
+            let readers = Readers::new(&view, &at("/acme/in"), &clock);
+            let arrival = config.put_into_folder(&readers, &Event::TransferDelivered { file }, clock.now());
+            assert_eq!(arrival.is_some(), counts, "{path} with {source}");
+        }
+    }
 
     #[test]
     fn file_that_the_transfer_has_taken_counts_by_its_arrival() {

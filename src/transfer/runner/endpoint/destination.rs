@@ -15,8 +15,8 @@ use futures_util::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    EndpointContext, MAX_KNOWN_FOLDERS, MAX_NAME_ATTEMPTS, OrFault, SourcePath, StoredFile, fault, is_aside,
-    no_free_name, numbered, short_digest,
+    EndpointContext, MAX_KNOWN_FOLDERS, MAX_NAME_ATTEMPTS, OrFault, SourcePath, StoredFile, check_storage, fault,
+    is_aside, no_free_name, numbered, short_digest,
 };
 use crate::copy::{Content, CopyError, copy, has_content, hash_prefix};
 
@@ -353,7 +353,7 @@ impl<'a> Destination<'a> {
         let storage = self.endpoint.storage();
         if content.file().is_some_and(StoredFile::is_read_once) {
             // The file is safer on its server than in a spool file.
-            endpoint.check_available().or_fault(endpoint).await?;
+            check_storage(endpoint).await?;
         }
         let content = content.repeatable().await?;
         // A source could give the scanner other bytes than the destination.
@@ -475,7 +475,7 @@ impl<'a> Destination<'a> {
 
         let replaced = endpoint.replaced_by(path, replace).or_fault(endpoint).await?;
         // An outage must be noticed before the request that may create the file.
-        endpoint.check_available().or_fault(endpoint).await?;
+        check_storage(endpoint).await?;
 
         let reader = content.open(PrefixHash::default()).await?;
         let mut writer = match endpoint.begin_direct(path, replace).await {

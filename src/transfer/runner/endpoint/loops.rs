@@ -241,12 +241,12 @@ impl Destination<'_> {
 
         let result = match create.or_fault(endpoint).await {
             Ok(()) => self.appears_in_source(target, &name).await,
-            Err(Fault { kind, message }) => {
-                let problem = Message::hinted(
+            Err(Fault { kind, message, origin }) => {
+                let message = Message::hinted(
                     format!("cannot tell whether {target} is the source itself: {}", message.detail),
                     "check `temporary_name`",
                 );
-                Err(Fault::new(kind, problem))
+                Err(Fault { kind, message, origin })
             }
         };
 

@@ -4,6 +4,7 @@ mod copies;
 mod destination;
 pub mod identity;
 mod loops;
+mod obstacle;
 mod partners;
 mod source;
 mod stored;
@@ -22,7 +23,6 @@ use argosy_storage::Restriction;
 use argosy_storage::encrypted::{Cipher, EncryptedBackend};
 use argosy_storage::names::random_bits;
 use argosy_util::crypto::sha256;
-use argosy_util::error::Message;
 use argosy_vfs::{Endpoint, FileVersion, VfsError};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
@@ -31,6 +31,7 @@ use self::copies::Downloads;
 pub use self::copies::{CopyPlace, Salvaged, SharedPlace, SourceCopies, copy_name};
 pub use self::destination::{Destination, Handle};
 use self::loops::OutputPlaces;
+pub(crate) use self::obstacle::{Obstacle, check_storage};
 pub use self::partners::PartnerCheck;
 pub(crate) use self::source::is_aside;
 pub use self::source::{Disposal, SourcePath};
@@ -180,13 +181,15 @@ pub fn decode_version(text: &str) -> Option<FileVersion> {
 
 /// Classifies an error of `endpoint`. The caller must not hold a connection to it.
 pub async fn fault(endpoint: &Endpoint, error: VfsError) -> Fault {
+    let mut message = obstacle::on_storage(endpoint, &error);
+    if let Some(obstacle) = Obstacle::find(endpoint, &error).await {
+        return obstacle.into_fault(message);
+    }
+
     let kind = match error {
         VfsError::Infected { .. } | VfsError::InvalidName(_) | VfsError::Limit(_) => FaultKind::Permanent,
-        _ if endpoint.is_outage(&error).await => FaultKind::Outage,
         _ => FaultKind::Failed,
     };
-    let storage = &endpoint.storage().name;
-    let mut message = Message::caused(format_args!("storage `{storage}`"), &error);
     message.hint = match error {
         VfsError::Exists => Some("remove it, or change the destination's `overwrite`".to_owned()),
         VfsError::OutOfMount => Some("transfers do not follow symbolic links".to_owned()),

@@ -330,12 +330,13 @@ impl SourcePath {
         if let Err(error) = removed {
             // Each further attempt would only keep the file hidden for longer.
             let is_denied = matches!(error, VfsError::StorageDenied(_));
-            let Fault { kind, message } = fault(endpoint, error).await;
+            let Fault { kind, message, origin } = fault(endpoint, error).await;
             let message = Message::hinted(
                 format!("failed to delete the source: {message}"),
                 Restriction::NoDelete.hint(),
             );
-            return Err(Fault::new(if is_denied { FaultKind::Permanent } else { kind }, message));
+            let kind = if is_denied { FaultKind::Permanent } else { kind };
+            return Err(Fault { kind, message, origin });
         }
         self.copies.remove_only_copy().await
     }

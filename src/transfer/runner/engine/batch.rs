@@ -296,6 +296,9 @@ impl TransferRun {
         if let (None, Some(unmet)) = (&reason, &unmet) {
             let reason = format!("has been delivered, but its batch {unmet}");
             delivered.iter().for_each(|path| scan.waiting.add(path, &reason));
+            files
+                .iter()
+                .for_each(|file| scan.incomplete.add(file, || unmet.clone()));
         }
 
         if let Some(reason) = reason.or(unmet) {

@@ -152,6 +152,19 @@ impl TransferRun {
         })
     }
 
+    /// Returns a test for the files in other tenants. Their records may be from before the transfer, or the folder,
+    /// changed its tenant.
+    pub(super) fn hidden_locations(&self) -> impl Fn(&StoragePath) -> bool + Send + use<> {
+        let view = (self.node.views)();
+        let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
+        let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
+
+        move |location: &StoragePath| {
+            let own = visible.as_ref();
+            own.is_some_and(|own| !own.is_in_tenant(location) && view.is_in_tenant(location))
+        }
+    }
+
     async fn list(
         &self,
         wanted: Option<FileState>,
@@ -174,23 +187,14 @@ impl TransferRun {
             None
         };
 
-        let view = (self.node.views)();
-        let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
-        let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
-
+        let is_hidden = self.hidden_locations();
         let mut files = Vec::new();
         for key in keys.into_iter().take(limit) {
             let Some(row) = self.ledger.file(key).await.map_err(failed)? else {
                 continue;
             };
 
-            // Hide the records of files in other tenants. Such a record may be from before the transfer, or the folder,
-            // changed its tenant.
-            let location = StoragePath::new(&row.file.storage, &row.file.path);
-            if visible
-                .as_ref()
-                .is_some_and(|own| !own.is_in_tenant(&location) && view.is_in_tenant(&location))
-            {
+            if is_hidden(&StoragePath::new(&row.file.storage, &row.file.path)) {
                 continue;
             }
 

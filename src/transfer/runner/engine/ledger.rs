@@ -115,6 +115,9 @@ pub(super) struct FileDetails {
     /// A random value from which the IDs of the file's AS2 messages are derived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_seed: Option<String>,
+    /// When the file got into its present [condition](FileRow::condition), if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub troubled_since: Option<UnixMillis>,
 }
 
 /// Where any run finds the only copy of a remote file. It is committed before the file is downloaded.
@@ -157,6 +160,7 @@ impl FileDetails {
             delivered: Vec::new(),
             has_run_script: false,
             message_seed: None,
+            troubled_since: None,
             arrived: file
                 .marker
                 .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `triggers`, `scans` | When to look for files |
 //! | `queue` | Which file is next, and what waits for an outage |
+//! | `outages` | When an outage begins and ends, also across a failover |
 //! | `batch` | Which files go together |
 //! | `task`, `attempt` | One file. `attempt::source` says when it is deleted. |
 //! | `renames` | Which destinations have a file under an earlier name |
@@ -16,22 +17,26 @@
 //! | `control`, `tracking` | Administrators' requests; tracking IDs and resends |
 //! | `ledger` | What is replicated |
 //! | `status` | What is only reported |
+//! | `trouble`, `stranded` | What alerts are made from; the files that no transfer takes |
 
 mod attempt;
 mod batch;
 mod config;
 mod control;
 mod ledger;
+mod outages;
 mod partners;
 mod queue;
 mod renames;
 mod scans;
 mod status;
+mod stranded;
 mod task;
 #[cfg(test)]
 mod tests;
 mod tracking;
 mod triggers;
+mod trouble;
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -49,6 +54,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
 use argosy_vfs::{Endpoint, FileArrival, Vfs};
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::watch;
@@ -62,7 +68,9 @@ pub use self::ledger::StateStore;
 use self::ledger::{FileKey, FileRow, Ledger};
 use self::queue::{Dependency, Queue};
 use self::status::Status;
+use self::stranded::Stranded;
 use self::triggers::{Request, Requests};
+use self::trouble::Troubles;
 use crate::endpoint::{Destination, EndpointContext, Handle, PartnerCheck};
 use crate::schedule::{JobState, StateError};
 use crate::select::{Arrivals, UsedMarkers};
@@ -130,6 +138,8 @@ pub struct TransferRun {
     queue: Queue,
     batches: Batches,
     status: Status,
+    troubles: Troubles,
+    stranded: Stranded,
 }
 
 impl TransferRun {
@@ -170,6 +180,8 @@ impl TransferRun {
             queue: Queue::default(),
             batches: Batches::default(),
             status: Status::default(),
+            troubles: Troubles::default(),
+            stranded: Stranded::default(),
         });
 
         let this = run.clone();
@@ -186,6 +198,7 @@ impl TransferRun {
 
     /// Announces complete files that have arrived on the source storage, or the progress of their senders.
     pub fn announce(&self, arrivals: Vec<FileArrival>) {
+        self.review_troubles(&arrivals);
         self.arrivals.add(arrivals, self.node.clock.now());
     }
 
@@ -194,6 +207,7 @@ impl TransferRun {
         let _ = self.endpoints.remove_expired_downloads().await;
         self.load_state().await?;
         let mut needed = Some(self.load_records().await?);
+        let mut outages = self.load_outages().await?;
         // The tasks are kept outside the loop, because files in flight outlive an edit of the configuration.
         let mut tasks = JoinSet::new();
         while let Some(config) = Config::load(self).await?.map(Arc::new) {
@@ -208,6 +222,8 @@ impl TransferRun {
                 never = self.resume_for_partners(&config) => match never {},
                 never = self.select_arrivals(&config) => match never {},
                 never = self.remove_orphans(&config, &mut needed) => match never {},
+                never = self.replicate_outages(&mut outages) => match never {},
+                never = self.watch_stranded(&config).boxed() => match never {},
             }
         }
         Ok(())
@@ -260,6 +276,7 @@ impl TransferRun {
             for row in rows {
                 let key = *after.insert(row.key());
                 self.queue.set_record(key, Some(&row));
+                self.troubles.set_record(key, Some(&row));
                 self.queue.finish(key, Duration::ZERO);
                 let steps = row
                     .record
@@ -401,33 +418,6 @@ impl TransferRun {
         route.map_or(Ok(()), |route| self.partners.check(&route.spec))
     }
 
-    /// Starts or prolongs the back-off of `dependency`.
-    fn note_outage(&self, config: &Config, dependency: Dependency, storage: &Name, reason: &str) {
-        if self.check_partners(config, &dependency).is_err() {
-            return;
-        }
-        self.queue.begin_outage(dependency, reason, &config.spec.retry, || {
-            tracing::warn!(%storage, reason, "transfer is blocked; will retry");
-            (self.node.record)(Event::TransferBlocked {
-                transfer: self.name.clone(),
-                storage: storage.clone(),
-                reason: reason.to_owned(),
-            });
-        });
-    }
-
-    fn note_available(&self, dependency: &Dependency) {
-        self.end_outages(|other| other == dependency);
-    }
-
-    fn end_outages(&self, select: impl Fn(&Dependency) -> bool) {
-        self.queue.end_outages(select, || {
-            tracing::info!("transfer works again");
-            let transfer = self.name.clone();
-            (self.node.record)(Event::TransferRecovered { transfer });
-        });
-    }
-
     /// Records the failure of a file that has no record.
     fn record_loss(&self, storage: &Name, path: VirtualPath, size: u64, reason: String) {
         tracing::warn!(%path, reason, "failed to transfer a file");
@@ -444,6 +434,7 @@ impl TransferRun {
     async fn save_file(&self, key: FileKey, row: Option<&FileRow>) -> Result<(), StateError> {
         self.ledger.save_file(key, row).await?;
         self.queue.set_record(key, row);
+        self.troubles.set_record(key, row);
         Ok(())
     }
 

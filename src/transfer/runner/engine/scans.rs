@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use argosy_api::transfers::FileState;
+use argosy_delivery::Fault;
 use argosy_events::Event;
 use argosy_model::catalog::{StoragePath, TransferDestination};
 use futures_util::future::join_all;
@@ -14,9 +15,26 @@ use super::partners::waiting_reason;
 use super::queue::{Dependency, Work};
 use super::triggers::Request;
 use super::{ARRIVAL_BATCH, TransferRun};
-use crate::endpoint::{Destination, Disposal, SourcePath};
+use crate::endpoint::{Destination, Disposal, Obstacle, SourcePath};
 use crate::schedule::{RunCause, StateError, Timetable};
-use crate::select::{Arrival, Notes, SourceFile};
+use crate::select::{Arrival, Notes, Scan, ScanError, SourceFile};
+
+/// Returns the outage that has kept a scan from listing all of the source.
+async fn scan_fault(config: &Config, result: &Result<Scan, ScanError>) -> Result<Option<Fault>, StateError> {
+    let error = match result {
+        Ok(scan) => {
+            let problem = scan.problem.as_ref();
+            return Ok(problem.map(|problem| Obstacle::untyped(problem).into_fault(problem)));
+        }
+        Err(error) => error,
+    };
+
+    let message = error.to_string();
+    let endpoint = config.source_endpoint()?;
+    let obstacle = Obstacle::find(endpoint, &error.source).await;
+    let obstacle = obstacle.unwrap_or_else(|| Obstacle::untyped(&message));
+    Ok(Some(obstacle.into_fault(message)))
+}
 
 impl TransferRun {
     pub(super) async fn select_arrivals(&self, config: &Config) -> Infallible {
@@ -127,12 +145,10 @@ impl TransferRun {
             self.collect_batch(config, scan).await?;
         }
 
+        let fault = scan_fault(config, &result).await?;
         timetable.scanned(result.as_ref());
-        match result
-            .as_ref()
-            .map_or_else(|error| Some(error.to_string()), |scan| scan.problem.clone())
-        {
-            Some(problem) => self.note_outage(config, Dependency::Scan, storage, &problem),
+        match fault {
+            Some(fault) => self.note_outage(config, Dependency::Scan, storage, &fault),
             None => self.note_available(&Dependency::Scan),
         }
 
@@ -156,6 +172,7 @@ impl TransferRun {
 
             self.queue.end_scan(scan);
             self.status.set_scan(scan);
+            self.stranded.note_scan(scan);
             let gone = config.selector.remove_spent_markers(scan).await;
             for id in scan.changed_markers.iter().chain(&gone) {
                 self.save_marker(*id).await;

@@ -21,7 +21,7 @@ use super::attempt::Attempt;
 use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileDetails, FileKey, FileRow};
-use super::queue::{Dependency, Instability, Work};
+use super::queue::{Instability, Work};
 use super::renames::{History, UploadKey};
 use super::tracking::ResendOrder;
 use crate::endpoint::identity::{Evidence, Verdict, compare, find};
@@ -73,13 +73,7 @@ pub(super) fn run(
 
         report_salvaged(&run, &config);
         run.queue.finish(key, delay);
-
-        let load = run.queue.load();
-        // End the outages once no file is left. The files that met an outage may have failed or been withdrawn, and
-        // then nothing would notice its end.
-        if load.active == 0 && load.retrying == 0 && load.queued == 0 {
-            run.end_outages(|dependency| *dependency != Dependency::Scan);
-        }
+        run.end_outages_without_files();
 
         Ok(())
     })

@@ -2,12 +2,12 @@
 
 mod arrivals;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, TransferReport};
+use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, TransferReport, TransferTrouble};
 use argosy_audit::tracking::FileTracker;
 use argosy_automation::actions::unsealer;
 use argosy_automation::scan::Scanners;
@@ -117,6 +117,27 @@ impl Transfers {
         let runs = self.0.lock().clone().into_iter();
         runs.filter_map(|(name, run)| Some((name, run.upgrade()?.0.report())))
             .collect()
+    }
+
+    /// Returns what keeps files from moving, for each loaded run on this node that has any trouble or is in `watched`.
+    ///
+    /// A run without trouble costs no I/O.
+    pub fn troubles(&self, watched: &BTreeSet<Name>) -> BoxFuture<'_, BTreeMap<Name, TransferTrouble>> {
+        let registered = self.0.lock().clone().into_iter();
+        let runs = Vec::from_iter(registered.filter_map(|(name, run)| Some((name, run.upgrade()?.0.clone()))));
+        let watched = watched.clone();
+
+        Box::pin(async move {
+            let mut troubles = BTreeMap::new();
+            for (name, run) in runs {
+                if let Some(trouble) = run.trouble().await
+                    && (!trouble.outages.is_empty() || !trouble.files.is_empty() || watched.contains(&name))
+                {
+                    troubles.insert(name, trouble);
+                }
+            }
+            troubles
+        })
     }
 
     /// Carries out `command`.

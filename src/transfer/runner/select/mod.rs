@@ -7,7 +7,9 @@ mod arrivals;
 mod marker;
 mod name;
 mod pending;
+mod readers;
 mod scan;
+mod stranded;
 #[cfg(test)]
 pub(crate) mod tests;
 mod walk;
@@ -32,8 +34,10 @@ pub use self::arrivals::{Arrivals, MAX_ARRIVAL_AGE};
 pub use self::marker::{Marker, MarkerUse, UsedMarkers};
 pub use self::name::{NameContext, NameError, Namer, resolve_name};
 pub use self::pending::pending_transfers;
+pub(crate) use self::readers::{Readers, is_partner_route};
 use self::scan::Sightings;
 pub use self::scan::{Notes, Scan};
+pub(crate) use self::stranded::{Mismatch, StrandedFile, StrandedFiles};
 use self::walk::SourceTree;
 use crate::endpoint::is_aside;
 
@@ -74,6 +78,16 @@ impl SourceFile {
             is_announced: false,
             marker: None,
         }
+    }
+
+    /// Describes a file of `size` bytes that has been written at `time`.
+    pub(crate) fn written_at(path: VirtualPath, size: u64, time: UnixMillis) -> Self {
+        let version = FileVersion {
+            size,
+            modified: time,
+            identity: 0,
+        };
+        Self::with_version(path, version, time)
     }
 
     /// Returns a hash of the path and the version.
@@ -341,11 +355,14 @@ impl Selector {
         file.fingerprint()
     }
 
-    fn is_in_source(&self, path: &VirtualPath) -> bool {
+    /// Returns whether `path` would be in the source if that were recursive.
+    fn is_below_source(&self, path: &VirtualPath) -> bool {
         let mut names = path.components().skip(self.source.path.components().count());
-        path.is_within(&self.source.path)
-            && names.all(|name| !name.starts_with(RESERVED_PREFIX) && !is_aside(name))
-            && (self.source.recursive || path.parent().as_ref() == Some(&self.source.path))
+        path.is_within(&self.source.path) && names.all(|name| !name.starts_with(RESERVED_PREFIX) && !is_aside(name))
+    }
+
+    fn is_in_source(&self, path: &VirtualPath) -> bool {
+        self.is_below_source(path) && (self.source.recursive || path.parent().as_ref() == Some(&self.source.path))
     }
 
     /// Returns whether a WebDAV client has reserved the name, and may be sending the content.
@@ -374,7 +391,7 @@ impl Selector {
     }
 
     /// Returns why the file at `path` is not taken, if its path is the reason.
-    fn path_mismatch(&self, path: &VirtualPath) -> Option<&'static str> {
+    fn path_mismatch(&self, path: &VirtualPath) -> Option<Mismatch> {
         let source = &self.source;
         let name = path.file_name().unwrap_or_default();
         let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
@@ -393,36 +410,36 @@ impl Selector {
             && !source.include.iter().any(|pattern| asks_for(pattern, name))
             && !self.regex.as_ref().is_some_and(|regex| asks_for(regex, relative));
         Some(if self.is_renamed(name) {
-            "has a name that `rename` gives to delivered files"
+            Mismatch::Renamed
         } else if !source.include.is_empty() && !any(&source.include) {
-            "does not match `include`"
+            Mismatch::Include
         } else if any(&source.exclude) {
-            "matches `exclude`"
+            Mismatch::Exclude
         } else if self.regex.as_ref().is_some_and(|regex| !regex.matches(relative)) {
-            "does not match `regex`"
+            Mismatch::Regex
         } else if is_temporary {
-            "has a temporary name; to take it, add a glob such as `*.tmp` to `include`"
+            Mismatch::TemporaryName
         } else if !self.destinations.is_empty() && !self.destinations.iter().any(|destination| destination.takes(name))
         {
-            "matches the filter of no destination"
+            Mismatch::Destinations
         } else {
             return None;
         })
     }
 
     /// Returns why `file` is not taken, if its size or its age is the reason.
-    fn attribute_mismatch(&self, file: &SourceFile, now: UnixMillis) -> Option<&'static str> {
+    fn attribute_mismatch(&self, file: &SourceFile, now: UnixMillis) -> Option<Mismatch> {
         let source = &self.source;
         let FileVersion { size, modified, .. } = file.version;
         Some(if source.min_size.is_some_and(|min| size < min.0) {
-            "is smaller than `min_size`"
+            Mismatch::MinSize
         } else if self.is_retention && modified.0 == 0 {
-            "has no modification time"
+            Mismatch::NoTime
         } else if source
             .max_age
             .is_some_and(|max| now.0.saturating_sub(modified.0) > max.signed_millis())
         {
-            "is older than `max_age`"
+            Mismatch::MaxAge
         } else {
             return None;
         })

@@ -7,7 +7,6 @@ use argosy_model::catalog::{StoragePath, Transfer, TransferDestination, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{Attributes, Folder, StorageError};
-use argosy_vfs::FileVersion;
 
 use super::{Selector, SourceFile, SourceKind, SourceTree};
 
@@ -29,6 +28,24 @@ impl SourceTree for Empty {
     }
 }
 
+impl Selector {
+    /// Returns a selector for `transfer` with the current dates, which only checks names and attributes.
+    pub(super) fn without_storage(view: &View, transfer: &Transfer, clock: Clock) -> Option<Self> {
+        let transfer = transfer.with_time_zone(view).at(clock.now()).ok()?;
+        let mut selector = Self::with_tree(&transfer, SourceKind::Own, Arc::new(Empty), clock).ok()?;
+        selector.temporary_names = view.settings().temporary_names;
+        Some(selector)
+    }
+
+    /// Returns whether `file` passes every filter, and is to be delivered.
+    pub(super) fn takes(&self, file: &SourceFile) -> bool {
+        !self.is_retention
+            && self.watches(&file.path)
+            && !self.is_marker(&file.path)
+            && self.attribute_mismatch(file, self.clock.now()).is_none()
+    }
+}
+
 /// Returns the transfers that select a file of `size` bytes that appears at `location`. Makes no request.
 pub fn pending_transfers(view: &View, location: &StoragePath, size: u64, now: UnixMillis) -> Vec<PendingTransfer> {
     let destinations = |transfer: &Transfer| {
@@ -36,29 +53,16 @@ pub fn pending_transfers(view: &View, location: &StoragePath, size: u64, now: Un
             return None;
         }
 
-        let transfer = transfer.with_time_zone(view).at(now).ok()?;
-        let mut selector = Selector::with_tree(&transfer, SourceKind::Own, Arc::new(Empty), Clock::fixed(now)).ok()?;
-        selector.temporary_names = view.settings().temporary_names;
+        let selector = Selector::without_storage(view, transfer, Clock::fixed(now))?;
+        let file = SourceFile::written_at(location.path.clone(), size, now);
 
-        let file = SourceFile::with_version(
-            location.path.clone(),
-            FileVersion {
-                size,
-                modified: now,
-                identity: 0,
-            },
-            now,
-        );
-
-        let is_taken = !selector.is_retention
-            && selector.watches(&file.path)
-            && !selector.is_marker(&file.path)
-            && selector.attribute_mismatch(&file, now).is_none();
-        let taking = transfer
+        let taking = selector
             .destinations
             .iter()
             .filter(|destination| destination.takes(file.name()));
-        is_taken.then(|| taking.map(TransferDestination::label).collect())
+        selector
+            .takes(&file)
+            .then(|| taking.map(TransferDestination::label).collect())
     };
 
     view.transfers

@@ -10,7 +10,7 @@ use argosy_model::path::VirtualPath;
 
 use super::marker::QUIET_MILLIS;
 use super::walk::Listed;
-use super::{Marker, ScanError, Selector, SourceFile, SourceKind};
+use super::{Marker, ScanError, Selector, SourceFile, SourceKind, StrandedFiles};
 
 /// Maximum number of files that a scan returns.
 pub(super) const MAX_FILES: usize = if cfg!(test) { 100 } else { 100_000 };
@@ -62,6 +62,10 @@ pub struct Scan {
     pub waiting: Notes,
     /// The entries that are not taken as they are, apart from markers that have a file.
     pub ignored: Notes,
+    /// Those of `waiting` that lack their marker, or the other files of their batch.
+    pub(crate) incomplete: StrandedFiles,
+    /// Changes when a file that does not pass the filters appears or leaves.
+    pub(crate) mismatch_digest: u64,
     /// Whether more files are ready than `files` holds.
     pub is_truncated: bool,
     /// When another scan can take files that are waiting.
@@ -175,7 +179,11 @@ impl Selector {
                 let is_known = is_known(&file);
                 match mismatch.or_else(|| self.attribute_mismatch(&file, self.clock.now())) {
                     None => collector.add(file, marker, is_known),
-                    Some(reason) => collector.scan.ignored.add(&file.path, reason),
+                    Some(mismatch) => {
+                        let scan = &mut collector.scan;
+                        scan.ignored.add(&file.path, mismatch.reason());
+                        scan.mismatch_digest = scan.mismatch_digest.wrapping_add(file.arrived.0.cast_unsigned());
+                    }
                 }
             }
             Listed::Marker(file) => collector.add_marker(&file),
@@ -362,6 +370,12 @@ impl Collector<'_> {
         };
 
         self.scan.waiting.add(&file.path, reason);
+        if stable_at.is_none() {
+            self.scan.incomplete.add(&file, || match marker {
+                Some(_) => reason.to_owned(),
+                None => selector.describe_missing_marker(&file),
+            });
+        }
         if file.is_announced && file.arrived.0 + selector.source.linger.signed_millis() > now.0 {
             // Its client may yet set its time, and the next scan would not recognize it.
             selector.announce(&file);

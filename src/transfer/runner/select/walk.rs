@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::marker::{FolderMarkers, MAX_LONE_MARKERS, Marker};
-use super::{RESERVED_PREFIX, ScanError, Selector, SourceFile, SourceKind, is_file};
+use super::{Mismatch, RESERVED_PREFIX, ScanError, Selector, SourceFile, SourceKind, is_file};
 use crate::endpoint::is_aside;
 
 /// Maximum number of levels of subfolders.
@@ -59,7 +59,7 @@ pub(super) enum Listed {
     File {
         file: SourceFile,
         /// Why its path does not pass the filters.
-        mismatch: Option<&'static str>,
+        mismatch: Option<Mismatch>,
         marker: Option<Marker>,
     },
     Marker(SourceFile),
@@ -73,6 +73,8 @@ pub(super) struct Findings {
     /// The first reason for which files may have been missed.
     pub(super) problem: Option<String>,
     pub(super) is_source_missing: bool,
+    /// Whether there are subfolders, and `recursive` is off.
+    pub(super) has_unlisted_folders: bool,
     pub(super) aside_files: Vec<VirtualPath>,
     pub(super) lone_markers: Vec<SourceFile>,
 }
@@ -215,6 +217,7 @@ impl Walk<'_> {
             } else if attributes.file_type == FileType::Folder && selector.source.recursive {
                 return walk.enqueue(path, depth + 1);
             } else if attributes.file_type == FileType::Folder {
+                walk.findings.has_unlisted_folders = true;
                 "is a folder, and `recursive` is off"
             } else if !is_file(attributes) {
                 "is a link or a special file"

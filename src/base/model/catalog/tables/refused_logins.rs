@@ -7,8 +7,10 @@ use argosy_util::backoff;
 use argosy_util::error::Message;
 use serde::{Deserialize, Serialize};
 
+use super::alerts::Cause;
 use super::{Row, Table};
 use crate::clock::UnixMillis;
+use crate::health::Unavailability;
 
 /// Pause after the first refusal.
 const SECOND_ATTEMPT_DELAY: Duration = Duration::from_secs(60);
@@ -64,18 +66,14 @@ impl RefusedLogin {
             reason,
         }
     }
+}
 
-    /// Says why the cluster waits, until when, and what ends the wait.
-    pub fn to_message(&self) -> Message {
-        let detail = format!(
-            "{} (so that the user is not locked out, no login is tried before {}, unless you change the credential \
-             or a test of it succeeds)",
-            self.reason.detail,
-            self.retry_at.to_rfc3339()
-        );
-        Message {
-            detail,
-            hint: self.reason.hint.clone(),
+impl From<RefusedLogin> for Unavailability {
+    fn from(refusal: RefusedLogin) -> Self {
+        Self {
+            cause: Cause::LoginRefused,
+            detail: refusal.reason,
+            retry_at: Some(refusal.retry_at),
         }
     }
 }

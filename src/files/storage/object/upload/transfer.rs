@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Unavailability;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -370,12 +371,13 @@ impl FileWriter for Writer {
 
 #[async_trait]
 impl TransferBackend for ObjectBackend {
-    async fn check_available(&self) -> Result<(), StorageError> {
-        let client = self.client().await?;
+    async fn check_available(&self) -> Result<(), Unavailability> {
+        let client = self.client().await.map_err(StorageError::from)?;
         let prefix = client.staging_key(TEMPORARY_FOLDER);
         let request = RawRequest::new(Method::GET, "").retry_for(FIRST_RETRY_DELAY);
 
-        client.list_with(ListQuery::first(1, &prefix), request).await?;
+        let listed = client.list_with(ListQuery::first(1, &prefix), request).await;
+        listed.map_err(StorageError::from)?;
         Ok(())
     }
 

@@ -5,8 +5,9 @@
 
 use std::io;
 
-use argosy_as2::{Outgoing, Progress, SendError};
+use argosy_as2::{As2, Outgoing, Progress, SendError};
 use argosy_delivery::{Fault, FaultKind};
+use argosy_model::catalog::{Kind, ObjectKey};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::{random, sha256};
@@ -15,21 +16,30 @@ use futures_util::{StreamExt, TryStreamExt};
 
 use super::Attempt;
 use crate::copy::Content;
-use crate::endpoint::Handle;
+use crate::endpoint::{Handle, Obstacle};
 use crate::engine::config::Route;
 
 fn fault(partner: &Name, error: SendError) -> Fault {
-    let kind = match &error {
+    let message = Message::caused(format_args!("AS2 partner `{partner}`"), &error);
+    let kind = match error {
         SendError::Source(error) => match error.get_ref().and_then(|error| error.downcast_ref::<Fault>()) {
             Some(fault) => return fault.clone(),
             None => FaultKind::Failed,
         },
+        SendError::Server(unavailability) => {
+            let subject = Some(ObjectKey::new(Kind::Partner, partner));
+            return Obstacle {
+                subject,
+                unavailability,
+            }
+            .into_fault(message);
+        }
         SendError::Unavailable(_) => FaultKind::Outage,
         SendError::Rejected(_) => FaultKind::Failed,
         SendError::Refused { .. } => FaultKind::Permanent,
         SendError::InDoubt(_) => FaultKind::Vanished,
     };
-    Fault::new(kind, Message::caused(format_args!("AS2 partner `{partner}`"), &error))
+    Fault::new(kind, message)
 }
 
 impl Attempt<'_> {
@@ -57,6 +67,17 @@ impl Attempt<'_> {
         }
     }
 
+    fn as2(&self) -> Result<&As2, Fault> {
+        let as2 = self.run.node.as2.as_deref();
+        as2.ok_or_else(|| Fault::new(FaultKind::Outage, "this node cannot send AS2 messages"))
+    }
+
+    /// Fails if no message can be sent to `partner`, as far as that can be known without sending one.
+    pub(super) async fn check_as2_partner(&self, partner: &Name) -> Result<(), Fault> {
+        let checked = self.as2()?.check_available(partner).await;
+        checked.map_err(|error| fault(partner, error))
+    }
+
     /// Sends `content` until the partner has confirmed it, and returns the handle with its size and hash.
     pub(super) async fn send_message(
         &self,
@@ -64,12 +85,7 @@ impl Attempt<'_> {
         handle: &Handle,
         content: &Content,
     ) -> Result<Handle, Fault> {
-        let as2 = self
-            .run
-            .node
-            .as2
-            .as_ref()
-            .ok_or_else(|| Fault::new(FaultKind::Outage, "this node cannot send AS2 messages"))?;
+        let as2 = self.as2()?;
         let file = self.outgoing(partner, handle);
 
         loop {

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use argosy_delivery::{Completion, Content, Destinations, Fault, FaultKind, InDoubt, Outputs, Probe, Source, Step};
 use argosy_events::{Event, TransferredFile};
+use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTemplate, OverwriteRule, StoragePath};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{PrefixHash, Restriction};
@@ -18,7 +19,7 @@ use tokio::sync::OnceCell;
 
 use super::{Attempt, step_fault};
 use crate::copy;
-use crate::endpoint::{Destination, Handle, OrFault};
+use crate::endpoint::{Destination, Handle, OrFault, check_storage};
 use crate::engine::config::Route;
 use crate::engine::ledger::{Published, Resend, json_length};
 use crate::engine::queue::Dependency;
@@ -156,6 +157,32 @@ impl Attempt<'_> {
         })
     }
 
+    /// Fails while `route` is unavailable. After its back-off, asks it before the file is read or any step runs.
+    async fn check_recovery(&self, route: &Route) -> Result<(), Fault> {
+        let dependency = Dependency::Destination(route.key.clone());
+        self.check_available(&dependency)?;
+        let Some(obstacle) = self.run.queue.obstacle(&dependency) else {
+            return Ok(());
+        };
+
+        if let Some(partner) = &route.spec.as2_partner {
+            let checked = self.check_as2_partner(partner).boxed().await;
+            return self.watch(dependency, &route.storage, checked);
+        }
+
+        let endpoint = self.destination(&route.key, false)?.endpoint;
+        let checked = check_storage(endpoint).boxed().await;
+        self.watch(dependency.clone(), &route.storage, checked)?;
+
+        // Only a delivery shows that any other outage has ended.
+        let is_about_server = obstacle.subject.is_some_and(|subject| subject.name == route.storage);
+        let cause = obstacle.unavailability.cause;
+        if is_about_server && matches!(cause, Cause::LoginRefused | Cause::Untrusted | Cause::Unreachable) {
+            self.run.note_available(&dependency);
+        }
+        Ok(())
+    }
+
     /// Returns whether the record is that of a batch whose files have their own.
     pub(super) fn has_only_markers(&self) -> bool {
         self.batch().is_some_and(|batch| !batch.is_archive)
@@ -274,6 +301,10 @@ impl Attempt<'_> {
             let content = self.source.content(content)?;
             return Ok(vec![OutputFile { name, content }]);
         }
+
+        // An outage may have begun while the file has waited for its turn.
+        self.slot.take().await?;
+        self.check_available(&Dependency::Destination(route.key.clone()))?;
 
         // The common steps run once for all destinations, so their result is cached. `Changed` is not cached, because a
         // file that has moved can be read under its other name.
@@ -490,7 +521,7 @@ impl Destinations for Attempt<'_> {
     async fn outputs(&self, key: &str, content: Content<'_>) -> Result<Outputs, Fault> {
         let unmatched = |_| Fault::new(FaultKind::Permanent, "the file matches the filter of no destination");
         let route = self.route(key).map_err(unmatched)?;
-        self.check_available(&Dependency::Destination(key.to_owned()))?;
+        self.check_recovery(route).await?;
         self.outputs.clear();
         self.check_resent_copy(content).boxed().await?;
         let files = self.files(route, content).boxed().await?;

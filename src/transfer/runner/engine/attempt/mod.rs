@@ -213,11 +213,11 @@ impl<'a> Attempt<'a> {
     /// Fails without a request while `dependency` is in its back-off, or its partner is disabled.
     fn check_available(&self, dependency: &Dependency) -> Result<(), Fault> {
         self.check_partners(dependency)?;
-        let Some(reason) = self.run.queue.outage(dependency) else {
+        let Some(fault) = self.run.queue.outage(dependency) else {
             return Ok(());
         };
         self.has_noted_outage.store(true, Ordering::Relaxed);
-        Err(Fault::new(FaultKind::Outage, reason))
+        Err(fault)
     }
 
     fn check_partners(&self, dependency: &Dependency) -> Result<(), Fault> {
@@ -227,14 +227,11 @@ impl<'a> Attempt<'a> {
 
     /// Starts the back-off of `dependency` if `result` is an outage.
     fn watch<T>(&self, dependency: Dependency, storage: &Name, result: Result<T, Fault>) -> Result<T, Fault> {
-        if let Err(Fault {
-            kind: FaultKind::Outage,
-            message,
-        }) = &result
+        if let Err(fault) = &result
+            && fault.kind == FaultKind::Outage
         {
             self.has_noted_outage.store(true, Ordering::Relaxed);
-            self.run
-                .note_outage(self.config, dependency, storage, &message.to_string());
+            self.run.note_outage(self.config, dependency, storage, fault);
         } else if let Err(fault) = &result
             && matches!(fault.kind, FaultKind::Failed | FaultKind::Permanent)
         {

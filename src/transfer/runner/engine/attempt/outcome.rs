@@ -258,12 +258,7 @@ impl Attempt<'_> {
             }
             Outcome::Retry { fault, attempts } if fault.kind == FaultKind::Outage => {
                 if !self.has_noted_outage.load(Ordering::Relaxed) {
-                    run.note_outage(
-                        self.config,
-                        Dependency::Source,
-                        self.config.source_storage(),
-                        &fault.to_string(),
-                    );
+                    run.note_outage(self.config, Dependency::Source, self.config.source_storage(), &fault);
                 }
                 return Ok(self.wait_for_outage(attempts));
             }

@@ -92,6 +92,7 @@ impl Attempt<'_> {
         let reason = Some(fault.to_string());
         if record.error != reason {
             record.error = reason;
+            record.has_met_outage = true;
             self.save(Some(&record)).await?;
         }
 

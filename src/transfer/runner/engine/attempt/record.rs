@@ -119,9 +119,28 @@ impl Attempt<'_> {
             file.copy = None;
             file.sequences.clear();
         }
-        FileRow {
+
+        let mut row = FileRow {
             file,
             record: record.clone(),
+        };
+        row.file.troubled_since = self.troubled_since(&row);
+        self.record.details.lock().troubled_since = row.file.troubled_since;
+        row
+    }
+
+    /// Returns when the file got into the condition that `row` has, which is now unless it is the committed one.
+    fn troubled_since(&self, row: &FileRow) -> Option<UnixMillis> {
+        let condition = row.condition()?;
+        let committed = self.record.committed().map(|record| FileRow {
+            file: row.file.clone(),
+            record,
+        });
+
+        if committed.and_then(|committed| committed.condition()) == Some(condition) {
+            row.file.troubled_since
+        } else {
+            Some(self.run.node.clock.now())
         }
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Dependency, MAX_QUEUED, Shown, Work};
+use crate::endpoint::Obstacle;
 use crate::engine::config::Config;
 use crate::engine::ledger::{FileKey, FileRow, json_length};
 use crate::engine::renames::UploadKey;
@@ -71,6 +72,7 @@ pub(super) struct Unstable {
 
 pub(super) struct Outage {
     pub reason: String,
+    pub obstacle: Obstacle,
     pub failures: u32,
     /// No request is sent before this.
     pub until: Instant,
@@ -243,6 +245,17 @@ impl Files {
             .filter(|(_, entry)| scan.is_complete() && entry.seen < self.scan_number);
         let settled = unseen.filter(|(_, entry)| entry.state != FileState::Retrying);
         self.missing = settled.map(|(key, _)| *key).take(10 * MAX_QUEUED).collect();
+    }
+
+    /// Makes a task find out whether the file of a record that no attempt will follow has left the source.
+    pub(super) fn check_presence(&mut self, key: FileKey) {
+        let is_settled = self
+            .records
+            .get(&key)
+            .is_some_and(|entry| entry.state != FileState::Retrying);
+        if is_settled && self.missing.len() < MAX_QUEUED {
+            self.missing.push(key);
+        }
     }
 
     pub(super) fn note_removed(&mut self, fingerprint: u64) {

@@ -11,12 +11,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use argosy_api::transfers::{ActiveFile, FileAction, FileState, MAX_ACTIVE_FILES, TransferReport};
-use argosy_delivery::Record;
+use argosy_delivery::{Fault, Record};
 use argosy_model::catalog::{StoragePath, TransferRetry};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::backoff;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ use super::config::Config;
 use super::ledger::{FileKey, FileRow};
 use super::renames::UploadKey;
 use super::tracking::ResendOrder;
-use crate::endpoint::Handle;
+use crate::endpoint::{Handle, Obstacle};
 use crate::select::{Scan, SourceFile};
 
 /// The range of the delay between requests to something that is unavailable. `retry` can shorten both.
@@ -71,7 +72,8 @@ pub(super) struct Shown {
 }
 
 /// What a file needs and can find unavailable.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum Dependency {
     /// Listing the source. The timetable retries that, and files go on meanwhile.
     Scan,
@@ -79,6 +81,15 @@ pub(super) enum Dependency {
     Source,
     Steps,
     Destination(String),
+}
+
+/// An outage without its back-off, as it is reported and replicated.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct KnownOutage {
+    pub dependency: Dependency,
+    /// The error as the transfer's status shows it.
+    pub reason: String,
+    pub obstacle: Obstacle,
 }
 
 /// The numbers of files at one moment.
@@ -109,6 +120,8 @@ pub(super) struct Instability {
 pub(super) struct Queue {
     files: Mutex<Files>,
     has_work: Notify,
+    /// Signals that an outage may have begun, changed or ended.
+    has_outage_news: Notify,
 }
 
 /// Records.
@@ -193,7 +206,14 @@ impl Queue {
             Dependency::Steps => !config.spec.steps.is_empty(),
             Dependency::Scan | Dependency::Source => true,
         });
+        self.has_outage_news.notify_one();
         files.reconfigure()
+    }
+
+    /// Makes a task drop the record of `key` if its file has left the source, without waiting for a scan.
+    pub(super) fn check_presence(&self, key: FileKey) {
+        self.files.lock().check_presence(key);
+        self.has_work.notify_one();
     }
 
     /// Ends every back-off.
@@ -303,7 +323,7 @@ impl Queue {
     pub(super) fn begin_outage(
         &self,
         dependency: Dependency,
-        reason: &str,
+        fault: &Fault,
         retry: &TransferRetry,
         on_first: impl FnOnce(),
     ) {
@@ -316,12 +336,43 @@ impl Queue {
         if previous.is_none_or(|outage| outage.until <= now) {
             let failures = previous.map_or(0, |outage| outage.failures) + 1;
             let outage = Outage {
-                reason: reason.to_owned(),
+                reason: fault.to_string(),
+                obstacle: Obstacle::of(fault),
                 failures,
                 until: now + outage_delay(retry, failures),
             };
             outages.insert(dependency, outage);
+            self.has_outage_news.notify_one();
         }
+    }
+
+    /// Continues the outages of an earlier run. Each is due for a trial, because this node may not share it.
+    pub(super) fn restore_outages(&self, known: &[KnownOutage]) {
+        let outages = &mut self.files.lock().outages;
+        for known in known {
+            let outage = Outage {
+                reason: known.reason.clone(),
+                obstacle: known.obstacle.clone(),
+                failures: 0,
+                until: Instant::now(),
+            };
+            outages.insert(known.dependency.clone(), outage);
+        }
+    }
+
+    pub(super) fn outages(&self) -> Vec<KnownOutage> {
+        let files = self.files.lock();
+        let outages = files.outages.iter().map(|(dependency, outage)| KnownOutage {
+            dependency: dependency.clone(),
+            reason: outage.reason.clone(),
+            obstacle: outage.obstacle.clone(),
+        });
+        outages.collect()
+    }
+
+    /// Waits until an outage may have begun, changed or ended.
+    pub(super) async fn wait_for_outage_news(&self) {
+        self.has_outage_news.notified().await;
     }
 
     /// Ends the outages that `select` picks.
@@ -330,6 +381,7 @@ impl Queue {
         let before = outages.len();
         outages.retain(|dependency, _| !select(dependency));
         if outages.len() < before {
+            self.has_outage_news.notify_one();
             self.has_work.notify_one();
             if outages.is_empty() {
                 on_last();
@@ -338,10 +390,15 @@ impl Queue {
     }
 
     /// Returns why `dependency` is unavailable, while it is in its back-off.
-    pub(super) fn outage(&self, dependency: &Dependency) -> Option<String> {
+    pub(super) fn outage(&self, dependency: &Dependency) -> Option<Fault> {
         let files = self.files.lock();
         let outage = files.outages.get(dependency)?;
-        (outage.until > Instant::now()).then(|| outage.reason.clone())
+        (outage.until > Instant::now()).then(|| outage.obstacle.clone().into_fault(&outage.reason))
+    }
+
+    /// Returns what has made `dependency` unavailable, until it is known to work again.
+    pub(super) fn obstacle(&self, dependency: &Dependency) -> Option<Obstacle> {
+        Some(self.files.lock().outages.get(dependency)?.obstacle.clone())
     }
 
     /// Returns the highest number of consecutive failures of any dependency.
@@ -378,6 +435,15 @@ impl Queue {
             retrying: files.retrying(),
             held: files.failed + files.in_doubt,
         }
+    }
+
+    /// Returns why the queued files wait for an operator, if there are any and they do.
+    pub(super) fn hold_reason(&self, config: &Config) -> Option<&'static str> {
+        let files = self.files.lock();
+        if files.queued() == 0 {
+            return None;
+        }
+        files.hold_reason(config)
     }
 
     /// Returns the part of the status that is about queued and recorded files.

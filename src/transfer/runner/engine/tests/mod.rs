@@ -5,6 +5,7 @@ mod jobs;
 mod loops;
 mod partner;
 mod server;
+mod troubles;
 
 use std::collections::BTreeMap;
 use std::fs;

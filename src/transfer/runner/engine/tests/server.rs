@@ -49,6 +49,8 @@ pub struct Disk {
     pub missing_bytes: u64,
     pub collects_uploads: bool,
     pub denies_deletion: bool,
+    /// Each attempt to connect fails with this.
+    pub connect_error: Option<RemoteError>,
     /// No file can be renamed to a name that contains this.
     pub refused_names: Option<&'static str>,
     /// Lookups report one byte more than listings.
@@ -157,6 +159,9 @@ fn attributes(file: &File, missing_bytes: u64) -> RemoteAttributes {
 #[async_trait]
 impl Connector for Server {
     async fn connect(&self, _: &Observer) -> Result<Box<dyn Client>, RemoteError> {
+        if let Some(error) = self.disk().connect_error.clone() {
+            return Err(error);
+        }
         Ok(Box::new(self.clone()))
     }
 }
