@@ -191,6 +191,8 @@ impl Victim {
                 json!({"ids": [self.id("files")], "transfer": name}),
             ],
             "retry" | "skip" | "discard" => vec![json!({"all": true})],
+            "release" => vec![json!({"all": true})],
+            "pause" => vec![json!({}), json!({"until": "2099-01-01T00:00:00Z"})],
             "rotation" => vec![json!({}), json!({"step": "retire"})],
             "onboarding" => vec![
                 json!({"spec": {"tenant": "finance"}, "via": "login"}),

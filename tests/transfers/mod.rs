@@ -10,6 +10,7 @@ mod quirks;
 mod schedule;
 mod steps;
 mod tracking;
+mod waits;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -144,6 +144,8 @@ pub(crate) fn confine<'a>(
         | Event::TransferRetrying { file, .. }
         | Event::TransferFailed { file, .. }
         | Event::TransferInDoubt { file, .. }
+        | Event::TransferHeld { file }
+        | Event::TransferReleased { file, .. }
         | Event::TransferResending { file, .. } => {
             boundary.limit_pending(&mut file.pending);
             boundary.limit_origin(&mut file.origin, attribution);

@@ -174,6 +174,8 @@ impl Event {
             | Self::TransferRetrying { file, .. }
             | Self::TransferFailed { file, .. }
             | Self::TransferInDoubt { file, .. }
+            | Self::TransferHeld { file }
+            | Self::TransferReleased { file, .. }
             | Self::TransferResending { file, .. } => Some(file),
             _ => None,
         }
@@ -1279,6 +1281,22 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
+    /// A transfer with `require_release` holds a file until an administrator releases it.
+    #[event(495, "transfer-held", Info, Success)]
+    #[sentence(Always, "Transfer {transfer} holds {file} until it is released", "{file} waits to be released")]
+    TransferHeld {
+        #[serde(flatten)]
+        file: TransferredFile,
+    },
+    /// The administrator `released_by` has released a held file. Only content with this `sha256` is delivered.
+    #[event(496, "transfer-released", Info, Success)]
+    #[sentence(Always, "{released_by} released {file} for transfer {transfer}", "{file} has been released")]
+    TransferReleased {
+        #[serde(flatten)]
+        file: TransferredFile,
+        #[serde(serialize_with = "json::truncated")]
+        released_by: String,
+    },
     /// A transfer cannot use a storage, and keeps trying. Recorded once until it recovers.
     #[event(276, "transfer-blocked", Warning, TransferFailed)]
     #[sentence(Always, "Transfer {transfer} is blocked")]
@@ -1325,8 +1343,8 @@ events! {
         #[serde(flatten)]
         progress: DeadlineProgress,
     },
-    /// An administrator requested the `action` `run`, `retry`, `skip` or `forget`. `count` is the number of files that it
-    /// changed. A request that names files is recorded once for each `path`.
+    /// An administrator requested the `action` `run`, `retry`, `release`, `skip` or `forget`. `count` is the number of
+    /// files that it changed. A request that names files is recorded once for each `path`.
     #[event(283, "transfer-requested", Info, request.outcome.code())]
     #[sentence(Always, "{user} asked transfer {transfer} to {action}")]
     TransferRequested {

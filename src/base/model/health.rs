@@ -195,7 +195,7 @@ pub enum StorageState {
     NotShared,
     /// The clock of the object store differs from the cluster's by more than its claims allow.
     ClockSkew,
-    /// The storage is neither used nor probed, because its partner is disabled.
+    /// The storage is neither used nor probed, because its partner is disabled or paused.
     Disabled,
 }
 

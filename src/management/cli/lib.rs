@@ -27,6 +27,7 @@ mod kinds;
 pub mod limits;
 pub mod output;
 pub mod parse;
+mod pause;
 mod report;
 mod resource;
 #[cfg(any(test, not(target_os = "linux")))]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use argosy_api::partners::{FileRoute, PartnerCredential, PartnerStatus, PartnerSummaries, PartnerSummary};
 use argosy_model::access::Access;
-use argosy_model::catalog::{Kind, Object, ObjectKey, Partner, StoragePath, Transfer, TransferDestination};
+use argosy_model::catalog::{Kind, Object, ObjectKey, Partner, Pausable, StoragePath, Transfer, TransferDestination};
 
 use crate::health::{self, Facts};
 use crate::scope::{Scope, Scopes, folders_of};
@@ -19,6 +19,7 @@ pub fn summarize(facts: &Facts) -> PartnerSummaries {
         Some(PartnerSummary {
             name: name.clone(),
             company: partner.spec.company.clone(),
+            pause: partner.spec.pause_at(facts.now).map(Into::into),
             health: health::verdict(&partner.spec, &problems),
             problem: problems.into_iter().next().map(|check| check.detail),
         })
@@ -52,6 +53,7 @@ pub fn describe(facts: &Facts, partner: &Object<Partner>) -> (PartnerStatus, Sco
         health: health::verdict(&partner.spec, &problems),
         problems,
         routes: file_routes(facts, partner, &scope),
+        pause: partner.spec.pause_at(facts.now).map(Into::into),
         expected_files: overdue.cloned().collect(),
         credentials: credentials.collect(),
         objects: scope.objects.iter().cloned().map(Into::into).collect(),

@@ -71,6 +71,16 @@ impl<'a> Report<'a> {
         self.disabled_partner(key);
         self.undeliverable(key);
 
+        let has_ignored_end = match new {
+            Spec::Partner(new) => new.paused && new.paused_until.is_some(),
+            Spec::Transfer(new) => new.paused && new.paused_until.is_some(),
+            _ => false,
+        };
+        if has_ignored_end {
+            let clause = "its pause does not end at `paused_until`, because `paused` is set too";
+            self.warn(Code::NotWorking, clause);
+        }
+
         match new {
             Spec::Account(account) => {
                 self.inherited_permissions(&key.name, old, new);

@@ -1,10 +1,11 @@
 //! Which transfers stop, and which files lose a protection.
 
 use argosy_api::findings::FindingCode as Code;
+use argosy_events::prose::format_time;
 use argosy_model::catalog::{
-    AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, ObjectKey, Partner, PgpKey, ScanFailurePolicy,
-    Scanner, Script, Spec, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer, TransferDestination,
-    TransferMode, VaultServer,
+    AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, ObjectKey, Partner, Pause, PgpKey, Resource,
+    ScanFailurePolicy, Scanner, Script, Spec, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer,
+    TransferDestination, TransferMode, VaultServer,
 };
 use argosy_model::ids::Name;
 
@@ -100,6 +101,18 @@ impl Report<'_> {
 
         if new.trigger.manual && !old.trigger.manual {
             self.say(Code::WorkStops, subject.clone(), "run only on request");
+        }
+
+        if let Some(end) = new_end(old, new) {
+            self.say(Code::WorkStops, subject.clone(), format!("be paused until {end}"));
+        }
+
+        if old.require_release && !new.require_release {
+            let predicate = "deliver files without a release, including all that are held now";
+            self.say(Code::ProtectionLost, subject.clone(), predicate);
+        } else if new.require_release && !old.require_release {
+            let predicate = "hold each file until an administrator releases it";
+            self.say(Code::WorkStops, subject.clone(), predicate);
         }
 
         let deletes = new.after == AfterDelivery::Delete && old.after != new.after;
@@ -363,6 +376,20 @@ impl Report<'_> {
             return;
         };
 
+        if let Some(end) = new_end(old, new) {
+            self.say(
+                Code::WorkStops,
+                subject.clone(),
+                format!("get no deliveries until {end}"),
+            );
+        } else if new.paused && !old.paused {
+            self.say(
+                Code::WorkStops,
+                subject.clone(),
+                "get no deliveries until the pause is ended",
+            );
+        }
+
         let [old, new] = [old, new].map(|partner| {
             let notified = partner.contacts.iter().filter(|contact| contact.notify);
             Vec::from_iter(notified.map(|contact| contact.email.clone()))
@@ -550,6 +577,15 @@ impl Report<'_> {
             }
         }
     }
+}
+
+/// Returns the end of the pause of `new` for display, unless `old` has the same.
+fn new_end<T: Resource>(old: &T, new: &T) -> Option<String> {
+    let pause = new.pause_setting();
+    if pause == old.pause_setting() {
+        return None;
+    }
+    pause.and_then(Pause::until).map(format_time)
 }
 
 /// Returns the destination of `new` that stands for `old`.

@@ -31,6 +31,8 @@ pub enum Hold {
     InDoubt,
     /// An operator has given it up.
     Skipped,
+    /// It waits for an operator's release. Only the caller of the protocol sets this.
+    Unreleased,
 }
 
 /// The files that the steps yield for one destination.

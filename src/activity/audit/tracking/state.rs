@@ -472,6 +472,11 @@ impl Progress {
                 InDoubtRule::Resend => keep_max(&mut self.trouble, report(Waiting, reason)),
             },
             Event::TransferRetrying { reason, .. } => keep_max(&mut self.trouble, report(Waiting, reason)),
+            Event::TransferHeld { .. } => {
+                let reason = "the file waits to be released".to_owned();
+                keep_max(&mut self.trouble, report(Waiting, &reason));
+            }
+            Event::TransferReleased { .. } => keep_max(&mut self.trouble, Report(stamp, Waiting, None)),
             Event::TransferFailed { reason, .. } => keep_max(&mut self.trouble, report(Failed, reason)),
             _ => {}
         }

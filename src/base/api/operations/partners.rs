@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::Open;
 use crate::alerts::Alert;
 use crate::files::{DueTime, TrackedFile};
-use crate::transfers::TransferState;
+use crate::options::Revision;
+use crate::transfers::{PauseEnd, TransferState};
 
 operations! {
     /// Get the health of all partners.
@@ -27,6 +28,14 @@ operations! {
     TestPartner: POST "/api/v1/partners/{name}/test", Operator + Tenants {
         Path name: Name, OptionalBody options: PartnerTestOptions,
     } -> PartnerTest;
+
+    /// Pause the deliveries to a partner and the connections to its server, until a time or until it is resumed.
+    PausePartner: POST "/api/v1/partners/{name}/pause", Operator + Tenants {
+        Path name: Name, OptionalBody end: PauseEnd,
+    } -> Revision;
+
+    /// End the pause of a partner.
+    ResumePartner: POST "/api/v1/partners/{name}/resume", Operator + Tenants { Path name: Name } -> Revision;
 }
 
 /// Whether all is well with a partner.
@@ -77,6 +86,9 @@ pub struct PartnerSummary {
     pub name: Name,
     /// The name of the company, or an empty string.
     pub company: String,
+    /// Set while the deliveries to it are paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseEnd>,
     /// The verdict.
     pub health: PartnerHealth,
     /// The most urgent problem.
@@ -119,6 +131,9 @@ pub struct PartnerStatus {
     /// When a file last came from it or reached it.
     #[serde(default)]
     pub last_file: Option<UnixMillis>,
+    /// Set while the deliveries to it are paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseEnd>,
     /// The ways that its files take.
     pub routes: Vec<FileRoute>,
     /// The overdue, today's and the next due times of its expected files.

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use argosy_model::catalog::ObjectKey;
+use argosy_model::catalog::tables::change_requests::Person;
+use argosy_model::catalog::{ObjectKey, Pause};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -23,8 +24,10 @@ operations! {
     GetTransferStatus: GET "/api/v1/transfers/{name}/status", Viewer + Tenants { Path name: Name } -> TransferStatus;
     /// Start a run of a transfer.
     RunTransfer: POST "/api/v1/transfers/{name}/run", Operator + Tenants { Path name: Name, Query dry_run: DryRun } -> Run;
-    /// Pause a transfer.
-    PauseTransfer: POST "/api/v1/transfers/{name}/pause", Operator + Tenants { Path name: Name } -> Revision;
+    /// Pause a transfer, until a time or until it is resumed.
+    PauseTransfer: POST "/api/v1/transfers/{name}/pause", Operator + Tenants {
+        Path name: Name, OptionalBody end: PauseEnd,
+    } -> Revision;
     /// Resume a transfer.
     ResumeTransfer: POST "/api/v1/transfers/{name}/resume", Operator + Tenants { Path name: Name } -> Revision;
     /// List the files that a transfer has a record of.
@@ -35,7 +38,13 @@ operations! {
     RetryFiles: POST "/api/v1/transfers/{name}/files/retry", Operator + Tenants {
         Path name: Name, Body selection: FileSelection,
     } -> Count;
-    /// Give up files that have failed or are in doubt.
+    /// Release files that a transfer holds because of `require_release`.
+    ///
+    /// The caller must not be their sender. `all` leaves out such files, and those that are held after the request.
+    ReleaseFiles: POST "/api/v1/transfers/{name}/files/release", Operator + Tenants {
+        Path name: Name, Body selection: FileSelection,
+    } -> Count;
+    /// Give up files that have failed, are in doubt or are held.
     SkipFiles: POST "/api/v1/transfers/{name}/files/skip", Operator + Tenants {
         Path name: Name, Body selection: FileSelection,
     } -> Count;
@@ -43,6 +52,20 @@ operations! {
     ForgetFiles: POST "/api/v1/transfers/{name}/files/forget", Owner + Tenants {
         Path name: Name, Body selection: FileSelection,
     } -> Count;
+}
+
+/// The end of a pause.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PauseEnd {
+    /// The time at which it ends. Without one, it lasts until an administrator ends it.
+    pub until: Option<UnixMillis>,
+}
+
+impl From<Pause> for PauseEnd {
+    fn from(pause: Pause) -> Self {
+        Self { until: pause.until() }
+    }
 }
 
 /// The state of all transfers.
@@ -59,6 +82,9 @@ pub struct TransferStatus {
     pub name: Name,
     /// The summary.
     pub state: TransferState,
+    /// Its own pause, or that of a partner for which it waits as a whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseEnd>,
     /// The node that holds its lease.
     pub node: Option<String>,
     /// Why the transfer cannot work at the moment, such as the outage of a storage.
@@ -96,7 +122,7 @@ pub enum TransferState {
     Running,
     /// It cannot work; see `error`.
     Blocked,
-    /// It is paused, all jobs are, or its partner is disabled.
+    /// It is paused, all jobs are, or its partner is paused or disabled.
     Paused,
     /// Its node is loading it.
     Starting,
@@ -138,8 +164,16 @@ pub struct FileSelection {
     /// Paths in the source storage: strings, or lists of bytes if they are not UTF-8.
     #[schemars(with = "Vec<Value>")]
     pub paths: Vec<VirtualPath>,
-    /// Select all files, except those in doubt.
+    /// Select all files, except those in doubt. Held files are included only in a release.
     pub all: bool,
+    /// For a release: the SHA-256 of each file as it was listed. If any is given, no other content is released.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = MAX_FILES))]
+    pub sha256: Vec<String>,
+    /// For a release: the tracking ID of each file. If any is given, no later file at the same path is released.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = MAX_FILES))]
+    pub ids: Vec<String>,
 }
 
 /// Time that the API waits for the reply to a [`TransferCommand`].
@@ -182,6 +216,23 @@ pub enum TransferCommand {
         /// The source files. If empty, all files to which [`FileAction::applies_to_all`] applies.
         paths: Vec<VirtualPath>,
     },
+    /// Releases held files, and replies with [`TransferReply::Changed`]. `Change` releases none.
+    Release(Box<ReleaseRequest>),
+}
+
+/// An administrator's request to release held files.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ReleaseRequest {
+    /// The source files. If empty, all that are held and that `person` has not sent.
+    pub paths: Vec<VirtualPath>,
+    /// As in [`FileSelection`].
+    pub sha256: Vec<String>,
+    /// As in [`FileSelection`].
+    pub ids: Vec<String>,
+    /// The administrator's name, for events.
+    pub actor: String,
+    /// Who that is.
+    pub person: Person,
 }
 
 /// The result of a [`TransferCommand`].
@@ -213,6 +264,14 @@ pub enum TransferError {
     #[error("the transfer has no {files} file `{0}`, so nothing was changed", files = .1.describe_files())]
     #[hint("use the full path that `argosy transfer status` shows")]
     UnknownFile(VirtualPath, FileAction),
+    /// The administrator may be the sender of this file, and no file was released.
+    #[error("you may be the sender of `{0}`, so nothing was released")]
+    #[hint("ask another administrator to release it")]
+    OwnFile(VirtualPath),
+    /// This file is not the one that was shown, and no file was released.
+    #[error("`{0}` has changed since it was listed, so nothing was released")]
+    #[hint("examine the file that is held now")]
+    Replaced(VirtualPath),
     /// The file cannot be sent again, for this reason.
     #[error(transparent)]
     CannotResend(Message),
@@ -235,6 +294,8 @@ pub enum FileAction {
     Skip,
     /// Drops the record, so that the file is delivered again to every destination.
     Forget,
+    /// Lets a held file be delivered. It needs [`TransferCommand::Release`].
+    Release,
 }
 
 impl FileAction {
@@ -244,12 +305,15 @@ impl FileAction {
             Self::Retry => "retry",
             Self::Skip => "skip",
             Self::Forget => "forget",
+            Self::Release => "release",
         }
     }
 
     fn describe_files(self) -> &'static str {
         match self {
-            Self::Retry | Self::Skip => "failed, retrying or in-doubt",
+            Self::Retry => "failed, retrying or in-doubt",
+            Self::Skip => "held, failed, retrying or in-doubt",
+            Self::Release => "held",
             Self::Forget => "kept or skipped",
         }
     }
@@ -257,15 +321,18 @@ impl FileAction {
     /// Returns whether the action applies to a file in `state` that a request names.
     pub fn applies_to(self, state: FileState) -> bool {
         match self {
-            Self::Retry | Self::Skip => matches!(state, FileState::Retrying | FileState::Failed | FileState::InDoubt),
+            Self::Retry => matches!(state, FileState::Retrying | FileState::Failed | FileState::InDoubt),
+            Self::Skip => Self::Retry.applies_to(state) || state == FileState::Held,
+            Self::Release => state == FileState::Held,
             Self::Forget => matches!(state, FileState::Kept | FileState::Skipped),
         }
     }
 
     /// Returns whether a request for all files includes one in `state`. A file in doubt must be named, because the
-    /// partner may get it twice or never.
+    /// partner may get it twice or never. So must a held file that is given up, because nothing is wrong with it.
     pub fn applies_to_all(self, state: FileState) -> bool {
-        self.applies_to(state) && state != FileState::InDoubt
+        let must_be_named = state == FileState::InDoubt || state == FileState::Held && self == Self::Skip;
+        self.applies_to(state) && !must_be_named
     }
 }
 
@@ -281,6 +348,8 @@ pub enum FileState {
     Failed,
     /// It is unknown whether a destination has the file.
     InDoubt,
+    /// The file waits until an administrator releases it.
+    Held,
     /// An operator gave the file up.
     Skipped,
     /// The file was delivered, and is still in the source.
@@ -306,6 +375,22 @@ pub struct RecordedFile {
     pub retry_at: Option<UnixMillis>,
     /// Why the last attempt failed, or why the file is in doubt.
     pub error: Option<String>,
+    /// Set while the file waits to be released.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<HeldFile>,
+}
+
+/// The details of a file that waits to be released.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct HeldFile {
+    /// The SHA-256 of the content in hexadecimal.
+    pub sha256: String,
+    /// When the transfer began to hold it.
+    pub since: UnixMillis,
+    /// Its tracking ID.
+    pub tracking_id: Option<String>,
+    /// Who has uploaded it, if that is known.
+    pub sender: Option<String>,
 }
 
 /// One page of recorded files.
@@ -377,6 +462,9 @@ pub struct TransferReport {
     pub failed: u64,
     /// The number of files that are held because it is unknown whether they were delivered.
     pub in_doubt: u64,
+    /// The number of files that wait until an administrator releases them.
+    #[serde(default)]
+    pub held: u64,
     /// The number of files that were completed since this node took the transfer over.
     pub completed: u64,
     /// The size of those files in bytes.
@@ -392,7 +480,7 @@ pub struct TransferReport {
 impl TransferReport {
     /// Returns whether the source has a selected file that is not delivered.
     pub fn has_unfinished_files(&self) -> bool {
-        self.pending + self.waiting + self.failed + self.in_doubt > 0
+        self.pending + self.waiting + self.failed + self.in_doubt + self.held > 0
     }
 }
 

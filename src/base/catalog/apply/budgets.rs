@@ -185,9 +185,16 @@ fn variable_size(mut spec: Spec) -> usize {
             }
             account.password_state.previous_hashes = previous;
         }
-        Spec::Partner(partner) => partner.enabled = true,
+        Spec::Partner(partner) => {
+            partner.enabled = true;
+            partner.paused = false;
+            partner.paused_until = None;
+        }
         Spec::EventHandler(handler) => handler.enabled = true,
-        Spec::Transfer(transfer) => transfer.paused = false,
+        Spec::Transfer(transfer) => {
+            transfer.paused = false;
+            transfer.paused_until = None;
+        }
         _ => {}
     }
     codec::encode_spec(&spec).get().len() + pattern_bytes(&spec)

@@ -21,8 +21,8 @@ use argosy_model::catalog::tables::totp_usage::TotpOp;
 use argosy_model::catalog::tables::{LastUse, last_applied, migrations, operational, storage_files};
 use argosy_model::catalog::{
     Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, EphemeralOp, JobId, JoinToken,
-    Justification, Kind, Object, ObjectId, ObjectKey, OperationalOp, Outcome, Rejection, Spec, Tombstones, TotpOwner,
-    Transaction, View, Violation, actor_rights, codec, feature_level, inherit, limits,
+    Justification, Kind, Object, ObjectId, ObjectKey, OperationalOp, Outcome, Pausable, Rejection, Spec, Tombstones,
+    TotpOwner, Transaction, View, Violation, actor_rights, codec, feature_level, inherit, limits,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::AccountId;

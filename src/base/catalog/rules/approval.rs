@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use argosy_model::catalog::{
     Administrator, ApiToken, Authority, BackupSchedule, Command, EphemeralOp, EventHandler, Gateway, GroupMapping,
-    IdentityProvider, ObjectKey, OperationalOp, ReportSchedule, Service, Spec, Storage, Transaction, View,
+    IdentityProvider, ObjectKey, OperationalOp, Pausable, ReportSchedule, Service, Spec, Storage, Transaction, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::RevocationList;
@@ -55,7 +55,7 @@ fn is_exempt(before: &View, next: &View, key: &ObjectKey, at: UnixMillis) -> boo
         return false;
     }
 
-    old == new || only_revokes(old.as_ref(), new.as_ref())
+    old == new || only_revokes(old.as_ref(), new.as_ref(), at)
 }
 
 fn is_inactive(view: &View, key: &ObjectKey, at: UnixMillis) -> bool {
@@ -64,10 +64,12 @@ fn is_inactive(view: &View, key: &ObjectKey, at: UnixMillis) -> bool {
 }
 
 /// Returns whether a change is of a kind that must never wait, because it stops an attack or a mistake.
-fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
+fn only_revokes(old: Option<&Spec>, new: Option<&Spec>, at: UnixMillis) -> bool {
     match (old, new) {
         (Some(Spec::Account(old)), Some(Spec::Account(new))) => old.only_loses_access_in(new),
-        (Some(Spec::Partner(old)), Some(Spec::Partner(new))) => old.is_only_disabled_in(new),
+        (Some(Spec::Partner(old)), Some(Spec::Partner(new))) => {
+            old.is_only_disabled_in(new) || old.only_pauses_longer_in(new, at)
+        }
         (Some(Spec::Authority(old)), Some(Spec::Authority(new))) => only_revokes_certificates(old, new),
         (Some(Spec::Administrator(old)), Some(Spec::Administrator(new))) => {
             *new == Administrator {
@@ -121,7 +123,7 @@ fn only_revokes(old: Option<&Spec>, new: Option<&Spec>) -> bool {
                 ..old.clone()
             }
         }
-        (Some(Spec::Transfer(old)), Some(Spec::Transfer(new))) => new.paused && old.differs_only_in_pause(new),
+        (Some(Spec::Transfer(old)), Some(Spec::Transfer(new))) => old.only_pauses_longer_in(new, at),
         (Some(Spec::Ban(old)), Some(Spec::Ban(new))) => {
             old.target == new.target
                 && old.services_only >= new.services_only

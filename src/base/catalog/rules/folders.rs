@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_model::catalog::folders::{FolderUser, Relation, Role};
-use argosy_model::catalog::{Account, Kind, ObjectKey, Spec, Storage, StoragePath, View, Violation};
+use argosy_model::catalog::{Account, Kind, ObjectKey, Pausable, Spec, Storage, StoragePath, View, Violation};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 

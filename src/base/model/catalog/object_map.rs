@@ -12,7 +12,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::folders::{FolderIndex, FolderUse};
 use super::view::{Changed, ObjectStore};
-use super::{Object, ObjectId, Registered, Spec, TenantSet};
+use super::{Object, ObjectId, Pause, Registered, Spec, TenantSet};
 use crate::ids::Name;
 
 /// The objects of one kind, by name. Cloning is O(1).
@@ -23,6 +23,7 @@ pub struct ObjectMap<T> {
     entries: OrdMap<Name, Entry>,
     folders: FolderIndex,
     suspended: OrdSet<Name>,
+    pauses: OrdSet<(Pause, Name)>,
     kind: PhantomData<T>,
 }
 
@@ -78,6 +79,7 @@ impl<T> Default for ObjectMap<T> {
             entries: OrdMap::new(),
             folders: FolderIndex::default(),
             suspended: OrdSet::new(),
+            pauses: OrdSet::new(),
             kind: PhantomData,
         }
     }
@@ -115,6 +117,11 @@ impl<T: Registered> ObjectMap<T> {
         self.suspended.iter().filter_map(|name| self.get(name))
     }
 
+    /// Returns the longest [pause](super::Resource::pause_setting) of any object, without reading the objects.
+    pub fn longest_pause(&self) -> Option<Pause> {
+        self.pauses.get_max().map(|(pause, _)| *pause)
+    }
+
     /// Returns the number of objects.
     pub fn len(&self) -> usize {
         self.entries.len()
@@ -137,6 +144,9 @@ impl<T: Registered> ObjectMap<T> {
         if object.spec.is_suspended() {
             self.suspended.insert(object.name.clone());
         }
+        if let Some(pause) = object.spec.pause_setting() {
+            self.pauses.insert((pause, object.name.clone()));
+        }
         self.entries.insert(name, Entry(Arc::new(object)));
     }
 
@@ -150,6 +160,9 @@ impl<T: Registered> ObjectMap<T> {
         if let Some(old) = self.get(name).cloned() {
             self.folders.remove(&old.name, &old.spec);
             self.suspended.remove(&old.name);
+            if let Some(pause) = old.spec.pause_setting() {
+                self.pauses.remove(&(pause, old.name.clone()));
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::folders::{FolderUse, Place};
-use super::{AdminRole, Kind, ObjectKey, Secret, Spec};
+use super::{AdminRole, Kind, ObjectKey, Pause, Secret, Spec};
 use crate::ids::Name;
 use crate::schema;
 
@@ -60,6 +60,11 @@ pub trait Resource:
     /// Returns whether the object stops what belongs to it, as a disabled partner does. Such objects are indexed.
     fn is_suspended(&self) -> bool {
         false
+    }
+
+    /// Returns the pause that the object has, even if it has ended. Pauses are indexed.
+    fn pause_setting(&self) -> Option<Pause> {
+        None
     }
 
     /// Prepares an earlier version for a rollback that must not restore credentials, by taking them from `current`

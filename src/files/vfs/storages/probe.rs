@@ -78,7 +78,7 @@ struct Storages {
     /// The revision of the view that `entries` reflects.
     revision: u64,
     entries: BTreeMap<Name, Entry>,
-    /// The storages of disabled partners, which have no entry.
+    /// The storages of disabled partners and the servers of paused ones, which have no entry.
     disabled: Vec<Name>,
 }
 
@@ -120,18 +120,20 @@ impl StorageProbes {
         loop {
             revisions.mark_unchanged();
             let view = node.view();
+            let now = node.clock.now();
 
             running.retain(|name, (revision, task)| {
-                let is_current = view.storages.get(name).is_some_and(|new| {
-                    new.revision == *revision && !view.is_partner_disabled(new.spec.partner.as_ref())
-                });
+                let is_current = view
+                    .storages
+                    .get(name)
+                    .is_some_and(|new| new.revision == *revision && !view.is_storage_stopped(new, now));
                 if !is_current {
                     task.abort();
                 }
                 is_current
             });
 
-            let added = self.update(&view, &vfs, |name| running.contains_key(name));
+            let added = self.update(&view, &vfs, now, |name| running.contains_key(name));
             if !added.is_empty() || running.len() != storage_count {
                 vfs.forget_unused_roots(view.clone()).await;
             }
@@ -149,8 +151,11 @@ impl StorageProbes {
                 running.insert(storage.name.clone(), (storage.revision, tasks.spawn(prober.run())));
             }
 
+            // The end of a pause is no change of the view.
+            let has_pause = view.has_paused_partner(now);
             drop(view);
             tokio::select! {
+                () = sleep(limits::STORAGE_RETRY_INTERVAL), if has_pause => {}
                 changed = revisions.changed() => if changed.is_err() { return },
                 Some(Err(error)) = tasks.join_next() => if error.is_panic() {
                     std::panic::resume_unwind(error.into_panic());
@@ -160,7 +165,7 @@ impl StorageProbes {
     }
 
     /// Brings the entries in line with `view`, and returns those that need a new task.
-    fn update(&self, view: &View, vfs: &Vfs, is_running: impl Fn(&Name) -> bool) -> Vec<Entry> {
+    fn update(&self, view: &View, vfs: &Vfs, now: UnixMillis, is_running: impl Fn(&Name) -> bool) -> Vec<Entry> {
         let mut added = Vec::new();
         self.0.send_modify(
             |Storages {
@@ -173,7 +178,7 @@ impl StorageProbes {
                 entries.retain(|name, _| view.storages.contains_key(name));
                 for storage in view.storages.values().filter(|storage| !is_running(&storage.name)) {
                     let old = entries.remove(&storage.name);
-                    if view.is_partner_disabled(storage.spec.partner.as_ref()) {
+                    if view.is_storage_stopped(storage, now) {
                         disabled.push(storage.name.clone());
                         continue;
                     }
@@ -258,7 +263,7 @@ impl StorageProbes {
         let disabled = storages.disabled.iter().map(|name| {
             let report = StorageReport {
                 state: StorageState::Disabled,
-                reason: Some("its partner is disabled".to_owned()),
+                reason: Some("its partner is disabled or paused".to_owned()),
                 cause: None,
                 retry_at: None,
                 object_store: None,
@@ -659,7 +664,7 @@ mod tests {
             VfsHooks::default(),
         );
         let probes = StorageProbes::default();
-        let entry = probes.update(&view, &vfs, |_| false).remove(0);
+        let entry = probes.update(&view, &vfs, UnixMillis(0), |_| false).remove(0);
         let finish = |state, started_at| {
             let result = ProbeResult {
                 revision: storage.revision,

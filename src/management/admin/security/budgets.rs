@@ -15,7 +15,7 @@ use argosy_catalog::Catalog;
 use argosy_events::Allowance;
 use argosy_events::party::{self, Party, SharedLimit, SharedPermit};
 use argosy_model::catalog::tables::shares::ShareOp;
-use argosy_model::catalog::{AdminRole, EventHandler, Kind, OperationalOp, Outcome, Spec, Transaction, View};
+use argosy_model::catalog::{AdminRole, EventHandler, Kind, OperationalOp, Outcome, Pausable, Spec, Transaction, View};
 use argosy_model::ids::Name;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -244,11 +244,11 @@ fn revokes(view: &View, name: &Name, spec: &Spec) -> bool {
             .accounts
             .get(name)
             .is_some_and(|old| old.spec != *new && old.spec.only_loses_access_in(new)),
-        Spec::Transfer(_) => view.transfers.get(name).is_some_and(|old| {
-            let mut paused = old.spec.clone();
-            paused.paused = true;
-            Spec::from(paused) == *spec
-        }),
+        // A pause with an end does not count, because it could be repeated without limit.
+        Spec::Transfer(new) => view
+            .transfers
+            .get(name)
+            .is_some_and(|old| new.paused && old.spec.differs_only_in_pause(new)),
         Spec::Partner(new) => view
             .partners
             .get(name)

@@ -1,19 +1,20 @@
-//! `argosy file retry`, `skip` and `forget`, which change a transfer's record of a file.
+//! `argosy file retry`, `release`, `skip` and `forget`, which change a transfer's record of a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::files::{Delivery, GetFile, LocationRole, TrackedFile, TrackingState};
 use argosy_api::transfers::{
-    FileAction, FileFilter, FileSelection, FileState, ForgetFiles, ListTransferFiles, RetryFiles, SkipFiles,
+    FileAction, FileFilter, FileSelection, FileState, ForgetFiles, ListTransferFiles, MAX_FILES, RecordedFile,
+    ReleaseFiles, RetryFiles, SkipFiles,
 };
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_util::text::plural;
+use argosy_util::text::{compact_size, plural};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::confirm::ConfirmArgs;
-use crate::error::CliError;
+use crate::error::{CliError, Exit};
 use crate::output::{self, one_line};
 use crate::parse::{self, ValueError};
 use crate::{Context, Run};
@@ -26,9 +27,19 @@ pub enum ChangeCommand {
     /// A file goes only to the destinations that are not known to have it. The partner may already have a file that is in
     /// doubt, so ask them first.
     Retry(Selection),
-    /// Give up files that have failed or are in doubt
+    /// Release files that a transfer holds because of --require-release
     ///
-    /// They stay in the source, and are ignored until they change.
+    /// You cannot release a file that you have sent. On a terminal, the files are listed first, and only that
+    /// content is released. To reject a file, run `argosy file skip`.
+    Release {
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+    /// Give up files that have failed, are in doubt or are held
+    ///
+    /// They stay in the source, and are ignored until they change. --all leaves out those that wait to be released.
     Skip {
         #[command(flatten)]
         selection: Selection,
@@ -65,6 +76,16 @@ pub struct Selection {
 enum FileRef {
     Id(String),
     Path(VirtualPath),
+}
+
+impl FileRef {
+    /// Returns whether this names the held `file`. An ID does not name a later file at the same path.
+    fn names(&self, file: &RecordedFile) -> bool {
+        match self {
+            Self::Id(id) => file.held.as_ref().and_then(|held| held.tracking_id.as_ref()) == Some(id),
+            Self::Path(path) => file.path == *path,
+        }
+    }
 }
 
 fn parse_file(text: &str) -> Result<FileRef, ValueError> {
@@ -127,7 +148,7 @@ fn deliveries<'a>(
     let is_waiting = |delivery: &&Delivery| delivery.state == TrackingState::Waiting;
     match action {
         FileAction::Retry | FileAction::Skip if found.iter().any(is_held) => found.retain(is_held),
-        FileAction::Retry | FileAction::Skip => found.retain(is_waiting),
+        FileAction::Retry | FileAction::Skip | FileAction::Release => found.retain(is_waiting),
         FileAction::Forget => found.retain(|delivery| !is_held(delivery) && !is_waiting(delivery)),
     }
 
@@ -152,6 +173,7 @@ impl Run for ChangeCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let (action, selection, outcome) = match self {
             Self::Retry(selection) => (FileAction::Retry, selection, "queued for delivery"),
+            Self::Release { selection, confirm } => return release(context, selection, &confirm).await,
             Self::Skip { selection, confirm } => {
                 confirm.confirm("Give up these files?")?;
                 (FileAction::Skip, selection, "skipped")
@@ -166,11 +188,12 @@ impl Run for ChangeCommand {
         let mut in_doubt = 0;
         for (name, selection) in selection.resolve(context, action).await? {
             if selection.all && action.applies_to(FileState::InDoubt) {
-                in_doubt += count_in_doubt(context, &name).await?;
+                in_doubt += list_files(context, &name, FileState::InDoubt).await?.len() as u64;
             }
             let changed = match action {
                 FileAction::Retry => context.call(RetryFiles { name, selection }).await?,
                 FileAction::Skip => context.call(SkipFiles { name, selection }).await?,
+                FileAction::Release => context.call(ReleaseFiles { name, selection }).await?,
                 FileAction::Forget => context.call(ForgetFiles { name, selection }).await?,
             };
             count += changed.count;
@@ -189,15 +212,96 @@ impl Run for ChangeCommand {
     }
 }
 
-async fn count_in_doubt(context: &Context, transfer: &Name) -> Result<u64, CliError> {
+async fn list_files(context: &Context, transfer: &Name, state: FileState) -> Result<Vec<RecordedFile>, CliError> {
     let list = |page| ListTransferFiles {
         name: transfer.clone(),
-        filter: FileFilter {
-            state: Some(FileState::InDoubt),
-        },
+        filter: FileFilter { state: Some(state) },
         page,
     };
-    Ok(context.client.list(list).await?.files.len() as u64)
+    Ok(context.client.list(list).await?.files)
+}
+
+/// Returns the held files that `selection` names, by transfer.
+async fn find_held(context: &Context, selection: Selection) -> Result<BTreeMap<Name, Vec<RecordedFile>>, CliError> {
+    let named = selection.files.clone();
+
+    let mut found = BTreeMap::new();
+    for name in selection.resolve(context, FileAction::Release).await?.into_keys() {
+        let mut files = list_files(context, &name, FileState::Held).await?;
+        files.retain(|file| named.is_empty() || named.iter().any(|wanted| wanted.names(file)));
+        found.insert(name, files);
+    }
+
+    for wanted in &named {
+        if !found.values().flatten().any(|file| wanted.names(file)) {
+            let text = match wanted {
+                FileRef::Id(id) => id.clone(),
+                FileRef::Path(path) => path.to_string(),
+            };
+            let error = CliError::failed(one_line(&format!("file {text} is not held, so nothing was released")));
+            return Err(error.with_hint("`argosy transfer status` lists the held files"));
+        }
+    }
+    Ok(found)
+}
+
+/// Describes the files for the administrator who is to release them.
+fn describe_held(found: &BTreeMap<Name, Vec<RecordedFile>>) -> String {
+    let lines = found.values().flatten().filter_map(|file| {
+        let held = file.held.as_ref()?;
+        let sender = held.sender.as_deref().unwrap_or("an unknown sender");
+        let size = compact_size(file.size);
+        Some(
+            one_line(&format!(
+                "{} ({size}) from {sender}, SHA-256 {}",
+                file.path, held.sha256
+            )) + "\n",
+        )
+    });
+    lines.collect()
+}
+
+/// Releases exactly the content that is held at the start.
+async fn release(context: &Context, selection: Selection, confirm: &ConfirmArgs) -> Result<(), CliError> {
+    let all = selection.all;
+    let found = find_held(context, selection).await?;
+
+    let total = found.values().flatten().count() as u64;
+    if total > 0 {
+        confirm.confirm(&format!("{}Release {}?", describe_held(&found), plural(total, "file")))?;
+    }
+
+    let mut count = 0;
+    for (name, files) in &found {
+        for files in files.chunks(MAX_FILES) {
+            let held = files.iter().filter_map(|file| file.held.as_ref());
+            let mut selection = FileSelection {
+                paths: Vec::new(),
+                all,
+                sha256: held.clone().map(|held| held.sha256.clone()).collect(),
+                ids: held.filter_map(|held| held.tracking_id.clone()).collect(),
+            };
+            if !all {
+                selection.paths.extend(files.iter().map(|file| file.path.clone()));
+            }
+
+            let name = name.clone();
+            count += context.call(ReleaseFiles { name, selection }).await?.count;
+        }
+    }
+
+    context.print(
+        &format!("{} released", plural(count, "file")),
+        &json!({ "count": count }),
+    )?;
+    if count < total {
+        let message = format!(
+            "did not release {} that changed or that you may have sent",
+            plural(total - count, "file")
+        );
+        return Err(CliError::new(Exit::Partial, message).with_hint("`argosy transfer status` lists the held files"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

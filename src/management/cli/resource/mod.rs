@@ -425,8 +425,9 @@ pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<()
     })?;
     let mut objects: Vec<_> = objects.iter().map(|object| json!(object)).collect();
     (extension.add_status)(context, &mut objects).await?;
-    let rows: Vec<_> = objects.iter().cloned().flat_map(extension.rows).collect();
+    let mut rows: Vec<_> = objects.iter().cloned().flat_map(extension.rows).collect();
     let mut columns = kind.metadata().columns.to_vec();
+    columns.extend(crate::pause::add_column(&mut rows).then_some(("PAUSED", "pause")));
     let is_used = |field: &str| {
         objects
             .iter()

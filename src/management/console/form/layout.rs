@@ -160,7 +160,10 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
         ],
         Kind::Transfer => &[
             ("Route", ""),
-            ("Schedule", "trigger time_zone holidays paused"),
+            (
+                "Schedule",
+                "trigger time_zone holidays paused paused_until require_release",
+            ),
             ("Steps", "steps batch"),
             ("Afterwards", "after archive rename after_script"),
             ("Failures", "retry error_folder"),

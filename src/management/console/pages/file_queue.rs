@@ -1,4 +1,4 @@
-//! The view of Files that lists the files in the source of one transfer, and retries or skips them.
+//! The view of Files that lists the files in the source of one transfer, and retries, releases or skips them.
 
 use argosy_api::transfers::{FileFilter, FilePage, FileState, GetTransferStatus, ListTransferFiles};
 use argosy_model::catalog::Transfer;
@@ -14,9 +14,10 @@ const PAGE_SIZE: usize = 50;
 pub const UNFINISHED: &str = "unfinished";
 
 /// The label and `queue` of each chip.
-const STATES: [(&str, &str); 6] = [
+const STATES: [(&str, &str); 7] = [
     ("All", ""),
     ("Unfinished", UNFINISHED),
+    ("Held", "held"),
     ("Failed", "failed"),
     ("In doubt", "in-doubt"),
     ("Skipped", "skipped"),
@@ -37,6 +38,12 @@ pub fn relative(transfer: &Typed<Transfer>, path: &VirtualPath) -> String {
     let prefix = format!("{}/", folder.trim_end_matches('/'));
     let path = path.to_string();
     path.strip_prefix(&prefix).unwrap_or(&path).to_owned()
+}
+
+/// Returns the hashes of the held files on `page`.
+pub fn held_hashes(page: &FilePage) -> Vec<String> {
+    let held = page.files.iter().filter_map(|file| file.held.as_ref());
+    held.map(|held| held.sha256.clone()).collect()
 }
 
 #[derive(Template)]

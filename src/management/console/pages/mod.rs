@@ -14,6 +14,7 @@ mod activity;
 mod file_queue;
 mod files;
 mod handlers;
+mod pause;
 mod recipes;
 mod reports;
 mod transfers;

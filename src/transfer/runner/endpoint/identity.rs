@@ -155,6 +155,8 @@ struct IdentityState {
     expected: Option<Expected>,
     /// The last lookup, if that was the expected file. It need not be hashed again.
     confirmed: Option<Found>,
+    /// Whether only the expected hash makes a read the expected file.
+    is_pinned: bool,
 }
 
 impl Identity {
@@ -162,6 +164,7 @@ impl Identity {
         let state = IdentityState {
             expected: Some(expected),
             confirmed: None,
+            is_pinned: false,
         };
         Self {
             is_announced,
@@ -207,6 +210,9 @@ impl Identity {
         if self.sha256().as_ref() == Some(&sha256) {
             return Ok(Presence::Same);
         }
+        if self.state.lock().is_pinned {
+            return Ok(Presence::Different(version));
+        }
         let read = Expected {
             version,
             sha256: Some(sha256.clone()),
@@ -219,6 +225,15 @@ impl Identity {
             self.note_read(version, sha256);
         }
         Ok(presence)
+    }
+
+    /// Makes a read with any other hash count as another file, whatever its version.
+    pub(super) fn pin(&self, sha256: String) {
+        let mut state = self.state.lock();
+        state.is_pinned = true;
+        if let Some(expected) = &mut state.expected {
+            expected.sha256 = Some(sha256);
+        }
     }
 
     /// Notes the hash of `version`, unless one is known.

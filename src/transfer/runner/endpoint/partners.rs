@@ -1,61 +1,103 @@
-//! Stops the files from and to a disabled partner, including those whose delivery has already started.
+//! Stops the files from and to a disabled partner, and those to a paused one, including those whose delivery has
+//! already started.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use argosy_delivery::{Fault, FaultKind};
-use argosy_model::catalog::{Kind, ObjectId, StoragePath, TransferDestination, View, ViewSource};
+use argosy_model::catalog::{Kind, ObjectId, StoragePath, TransferDestination, TransferPause, View, ViewSource};
+use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+/// Interval at which the clock is compared with the ends of pauses.
+const PAUSE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why files wait for a partner.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PartnerStop {
+    Disabled,
+    Paused,
+}
 
 /// Checks the partners of one transfer in the latest view. Each fault is an outage, which costs no attempt.
 pub struct PartnerCheck {
     pub(crate) transfer: Name,
     pub(crate) views: ViewSource,
     pub(crate) revisions: watch::Receiver<u64>,
+    pub(crate) clock: Clock,
     /// The partners because of which a check has failed.
-    pub(crate) awaited: Mutex<BTreeSet<Name>>,
+    pub(crate) awaited: Mutex<BTreeSet<(Name, PartnerStop)>>,
 }
 
 impl PartnerCheck {
     /// Returns whether any check can fail.
     pub(crate) fn is_needed(&self) -> bool {
-        (self.views)().has_disabled_partner()
+        let view = (self.views)();
+        view.has_disabled_partner() || view.has_paused_partner(self.clock.now())
     }
 
-    /// Fails if a disabled partner stops the transfer or `destination`.
+    /// Fails if a disabled or paused partner stops the transfer or `destination`.
     pub(crate) fn check(&self, destination: &TransferDestination) -> Result<(), Fault> {
         let view = (self.views)();
         let transfer = view.transfers.get(&self.transfer);
         let pausing = transfer.and_then(|transfer| view.partner_pausing(&transfer.spec));
-        self.refuse(&view, pausing.or_else(|| view.disabled_partner_at(destination)))
+        self.refuse_disabled(&view, pausing.or_else(|| view.disabled_partner_at(destination)))?;
+
+        let now = self.clock.now();
+        let pause = transfer.and_then(|transfer| view.partner_pause_of(&transfer.spec, now));
+        self.refuse_paused(&view, pause.or_else(|| view.destination_pause(destination, now)))
     }
 
-    /// Fails if `location` belongs to a disabled partner.
+    /// Fails if `location` belongs to a disabled partner, or is on the storage of a paused one.
     pub(crate) fn check_location(&self, location: &StoragePath) -> Result<(), Fault> {
         let view = (self.views)();
-        self.refuse(&view, view.disabled_partner_in(location))
+        self.refuse_disabled(&view, view.disabled_partner_in(location))?;
+        self.refuse_paused(&view, view.storage_pause(&location.storage, self.clock.now()))
+    }
+
+    /// Fails if `target` belongs to a disabled or paused partner.
+    pub(crate) fn check_target(&self, target: &StoragePath) -> Result<(), Fault> {
+        let view = (self.views)();
+        self.refuse_disabled(&view, view.disabled_partner_in(target))?;
+        self.refuse_paused(&view, view.delivery_pause(target, self.clock.now()))
     }
 
     /// Fails if one of the partners with the IDs `senders` is disabled.
     pub(crate) fn check_senders(&self, senders: &[ObjectId]) -> Result<(), Fault> {
         let view = (self.views)();
         let partner = view.partners.suspended().find(|partner| senders.contains(&partner.id));
-        self.refuse(&view, partner.map(|partner| &partner.name))
+        self.refuse_disabled(&view, partner.map(|partner| &partner.name))
     }
 
-    fn refuse(&self, view: &View, disabled: Option<&Name>) -> Result<(), Fault> {
+    fn refuse_disabled(&self, view: &View, disabled: Option<&Name>) -> Result<(), Fault> {
         let Some(partner) = disabled else { return Ok(()) };
-        self.awaited.lock().insert(partner.clone());
+        Err(self.wait_for(view, partner, PartnerStop::Disabled))
+    }
+
+    fn refuse_paused(&self, view: &View, pause: Option<TransferPause>) -> Result<(), Fault> {
+        let Some(pause) = pause else { return Ok(()) };
+        Err(self.wait_for(view, &pause.by.name, PartnerStop::Paused))
+    }
+
+    /// Notes that a file waits for `partner`, and returns the reason.
+    fn wait_for(&self, view: &View, partner: &Name, stop: PartnerStop) -> Fault {
+        self.awaited.lock().insert((partner.clone(), stop));
+
+        let state = match stop {
+            PartnerStop::Disabled => "disabled",
+            PartnerStop::Paused => "paused",
+        };
 
         // A tenant must not learn the names of the partners of others.
         let tenant = view.objects(Kind::Transfer).tenant(self.transfer.as_str());
         let reason = if tenant.is_none() || tenant == view.objects(Kind::Partner).tenant(partner.as_str()) {
-            format!("partner `{partner}` is disabled")
+            format!("partner `{partner}` is {state}")
         } else {
-            "the partner of the file is disabled".to_owned()
+            format!("the partner of the file is {state}")
         };
-        Err(Fault::new(FaultKind::Outage, reason))
+        Fault::new(FaultKind::Outage, reason)
     }
 
     /// Waits until [`Self::check`] fails. Cancel safe.
@@ -71,23 +113,26 @@ impl PartnerCheck {
         }
     }
 
-    /// Waits until a partner because of which a check has failed is no longer disabled. Cancel safe.
+    /// Waits until a partner because of which a check has failed is enabled, or its pause has ended. Cancel safe.
     pub(crate) async fn wait_until_enabled(&self) {
         let mut revisions = self.revisions.clone();
         while !self.forget_enabled() {
-            if revisions.changed().await.is_err() {
+            if let Ok(Err(_)) = tokio::time::timeout(PAUSE_INTERVAL, revisions.changed()).await {
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Forgets the awaited partners that are no longer disabled, and returns whether there were any.
+    /// Forgets the awaited partners that no longer stop files, and returns whether there were any.
     fn forget_enabled(&self) -> bool {
         let view = (self.views)();
         let mut awaited = self.awaited.lock();
 
         let before = awaited.len();
-        awaited.retain(|partner| view.disabled_partner_of(Kind::Partner, partner).is_some());
+        awaited.retain(|(partner, stop)| match stop {
+            PartnerStop::Disabled => view.disabled_partner_of(Kind::Partner, partner).is_some(),
+            PartnerStop::Paused => view.partner_pause(partner, self.clock.now()).is_some(),
+        });
         awaited.len() < before
     }
 }

@@ -202,6 +202,11 @@ impl SourcePath {
         self.identity.sha256()
     }
 
+    /// Makes every further read fail at its end, unless the content has this SHA-256.
+    pub fn pin_content(&self, sha256: String) {
+        self.identity.pin(sha256);
+    }
+
     fn locate(&self, aside: Option<&str>) -> Result<VirtualPath, Fault> {
         let Some(id) = aside else {
             return Ok(self.path.clone());

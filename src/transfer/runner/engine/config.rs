@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::catalog::{
-    Budget, NameTemplate, OverwriteRule, Pattern, StoragePath, Transfer, TransferDestination, View,
+    Budget, NameTemplate, OverwriteRule, Pattern, StoragePath, Transfer, TransferDestination, TransferPause, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -53,10 +53,12 @@ impl Route {
 }
 
 pub(super) struct Config {
-    /// The transfer with the dates of the time at which this was loaded.
+    /// The transfer with the dates of the time at which this was loaded. `paused` is set for any pause at that time.
     pub spec: Transfer,
     /// The transfer as it is configured, if that differs.
     pub dated: Option<Transfer>,
+    /// The end of the pause because of which `spec` is paused.
+    pub pause_end: Option<UnixMillis>,
     /// The result of [`revisions`].
     pub revisions: Vec<u64>,
     /// The destinations, in the order of delivery.
@@ -112,7 +114,17 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
         revisions.push(u64::from(view.disabled_partner_at(destination).is_some()));
     }
 
+    // Pauses that have ended count too, so that the result does not depend on the time.
+    let start = UnixMillis(i64::MIN);
+    let of_destinations = spec.destinations.iter().map(|to| view.destination_pause(to, start));
+    let pauses = of_destinations.chain([view.pause_of(transfer, start)]);
+    revisions.extend(pauses.map(|pause| pause.as_ref().map_or(0, pause_revision)));
+
     revisions
+}
+
+fn pause_revision(pause: &TransferPause) -> u64 {
+    pause.until.map_or(u64::MAX, |end| end.0.cast_unsigned())
 }
 
 /// Divides a tenant's budget for records among its transfers.
@@ -143,7 +155,8 @@ impl Config {
             return Ok(None);
         };
         let mut configured = transfer.spec.with_time_zone(&view);
-        configured.paused |= view.partner_pausing(&transfer.spec).is_some();
+        let pause = view.pause_of(transfer, clock.now());
+        configured.paused = pause.is_some() || view.partner_pausing(&transfer.spec).is_some();
         let spec = configured.at(clock.now())?;
         let endpoints = spec
             .storages()
@@ -201,6 +214,7 @@ impl Config {
         let regex = spec.source.pattern()?;
         Ok(Some(Self {
             dated: (spec != configured).then(|| configured.clone()),
+            pause_end: pause.and_then(|pause| pause.until),
             revisions: revisions(&view, &run.name),
             routes: routes(&configured, &spec, regex.as_ref())?,
             endpoints,

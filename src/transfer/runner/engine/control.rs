@@ -93,6 +93,7 @@ impl TransferRun {
             TransferCommand::Change { action, paths } => {
                 self.change(&config, action, paths).await.map(TransferReply::Changed)
             }
+            TransferCommand::Release(request) => self.release(&config, &request).await.map(TransferReply::Changed),
         }
     }
 
@@ -204,6 +205,7 @@ impl TransferRun {
                 .map(|at| at.saturating_duration_since(Instant::now()));
             files.push(RecordedFile {
                 state: queue.state(key).unwrap_or(row.state()),
+                held: row.held(),
                 path: row.file.path,
                 size: decode_version(&row.record.version).map_or(0, |version| version.size),
                 attempts: row.record.attempts,
@@ -237,7 +239,7 @@ impl TransferRun {
         Ok(count)
     }
 
-    fn keys_for(
+    pub(super) fn keys_for(
         &self,
         config: &Config,
         action: FileAction,

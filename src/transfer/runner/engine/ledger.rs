@@ -118,6 +118,17 @@ pub(super) struct FileDetails {
     /// When the file got into its present [condition](FileRow::condition), if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub troubled_since: Option<UnixMillis>,
+    /// Set once the file has been held for a release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<Release>,
+}
+
+/// The content for which a release is or was awaited.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Release {
+    pub sha256: String,
+    pub held_at: UnixMillis,
+    pub is_granted: bool,
 }
 
 /// Where any run finds the only copy of a remote file. It is committed before the file is downloaded.
@@ -161,6 +172,7 @@ impl FileDetails {
             has_run_script: false,
             message_seed: None,
             troubled_since: None,
+            release: None,
             arrived: file
                 .marker
                 .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),
@@ -212,6 +224,7 @@ impl FileRow {
             (Some(Hold::Failed), _) => FileState::Failed,
             (Some(Hold::InDoubt), _) => FileState::InDoubt,
             (Some(Hold::Skipped), _) => FileState::Skipped,
+            (Some(Hold::Unreleased), _) => FileState::Held,
             (None, Stage::Kept) => FileState::Kept,
             (None, _) => FileState::Retrying,
         }

@@ -13,6 +13,7 @@
 //! | `task`, `attempt` | One file. `attempt::source` says when it is deleted. |
 //! | `renames` | Which destinations have a file under an earlier name |
 //! | `partners` | Which files wait because they came from a disabled partner |
+//! | `release` | Who may release a held file. `attempt::release` holds it. |
 //! | `config` | The settings with which an attempt has started |
 //! | `control`, `tracking` | Administrators' requests; tracking IDs and resends |
 //! | `ledger` | What is replicated |
@@ -27,6 +28,7 @@ mod ledger;
 mod outages;
 mod partners;
 mod queue;
+mod release;
 mod renames;
 mod scans;
 mod status;
@@ -166,6 +168,7 @@ impl TransferRun {
                 transfer: name.clone(),
                 views: node.views.clone(),
                 revisions: node.revisions.clone(),
+                clock: node.clock.clone(),
                 awaited: Mutex::default(),
             },
             node,
@@ -217,6 +220,7 @@ impl TransferRun {
                 biased;
                 () = self.wait_for_edit(&config) => config.slots.close(),
                 () = self.wait_for_new_date(&config) => {}
+                () = config.schedule.sleep_until(config.pause_end) => {}
                 result = self.dispatch(&config, &mut tasks) => match result? {},
                 result = self.follow_timetable(&config) => match result? {},
                 never = self.resume_for_partners(&config) => match never {},
@@ -305,6 +309,7 @@ impl TransferRun {
             self.endpoints.forget_storages();
         }
 
+        self.resume_held_files(config);
         self.arrivals.configure(&config.spec.source, self.node.clock.now());
         if previous.is_none_or(|previous| previous.source_storage() == config.source_storage()) {
             self.announce(arrivals.into_iter().map(FileArrival::from).collect());

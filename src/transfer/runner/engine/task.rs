@@ -22,6 +22,7 @@ use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileDetails, FileKey, FileRow};
 use super::queue::{Instability, Work};
+use super::release::ReleaseOrder;
 use super::renames::{History, UploadKey};
 use super::tracking::ResendOrder;
 use crate::endpoint::identity::{Evidence, Verdict, compare, find};
@@ -60,6 +61,12 @@ pub(super) fn run(
             Work::Change(action, reply) => {
                 return task
                     .change(action)
+                    .await
+                    .map(|is_changed| task.reply(reply, is_changed));
+            }
+            Work::Release(order, reply) => {
+                return task
+                    .release(*order)
                     .await
                     .map(|is_changed| task.reply(reply, is_changed));
             }
@@ -476,6 +483,14 @@ impl<'a> Task<'a> {
         Ok(true)
     }
 
+    /// Returns whether the file was still held as `order` has found it.
+    async fn release(&self, order: ReleaseOrder) -> Result<bool, StateError> {
+        let Some(attempt) = self.load().await? else {
+            return Ok(false);
+        };
+        Ok(attempt.release(order).boxed().await?)
+    }
+
     /// Returns whether `action` still applied to the file.
     async fn change(&self, action: FileAction) -> Result<bool, StateError> {
         let Some(attempt) = self.load().await? else {
@@ -502,6 +517,8 @@ impl<'a> Task<'a> {
             }
             FileAction::Skip => attempt.skip(record).boxed().await?,
             FileAction::Forget => attempt.save(None).await?,
+            // Only `Work::Release` says who releases what.
+            FileAction::Release => return Ok(false),
         }
 
         Ok(true)

@@ -173,7 +173,7 @@ impl TransferRun {
                     .and_then(|()| self.partners.check_senders(&senders))
                     .and_then(|()| self.partners.check_location(&delivery.source.location));
                 if let Err(fault) = checked {
-                    return refuse(Message::hinted(fault.to_string(), "enable it first"));
+                    return refuse(Message::hinted(fault.to_string(), "enable or resume it first"));
                 }
             }
             self.check_target(config, id, delivery).await?;

@@ -79,12 +79,13 @@ fn report_metrics(samples: &mut Samples, transfer: &str, report: &TransferReport
         ("retrying", report.retrying),
         ("failed", report.failed),
         ("in-doubt", report.in_doubt),
+        ("held", report.held),
     ];
     for (state, count) in states {
         samples.gauge(
             "argosy_transfer_files",
-            "Files of a transfer that are pending, waiting, ignored, retrying, failed or in-doubt. Reported by the \
-             node that runs it.",
+            "Files of a transfer that are pending, waiting, ignored, retrying, failed, in-doubt or held. Reported by \
+             the node that runs it.",
             &[("transfer", transfer), ("state", state)],
             count as f64,
         );

@@ -386,6 +386,44 @@ fn only_revocations_do_not_wait() {
 }
 
 #[test]
+fn pause_waits_only_if_it_ends_sooner() {
+    let until = |end: i64| json!({"paused": false, "paused_until": UnixMillis(end)});
+    let indefinite = json!({"paused": true, "paused_until": null});
+    let none = json!({"paused": false, "paused_until": null});
+    let route = json!({
+        "source": {"storage": "files", "path": "/in"},
+        "destinations": [{"storage": "files", "path": "/out"}],
+    });
+
+    for (kind, spec) in [(Kind::Transfer, route), (Kind::Partner, json!({}))] {
+        let mut fixture = with_owners();
+        let created = put("bank", kind.deserialize_spec(&spec).unwrap());
+        assert_eq!(fixture.apply_as_root(created), Outcome::Applied);
+        assert_eq!(fixture.apply_as_root(turn_on()), Outcome::Applied);
+
+        for (old, new, expected) in [
+            (none.clone(), until(200), false),
+            (until(200), until(300), false),
+            (until(200), indefinite.clone(), false),
+            (until(50), none.clone(), false),
+            (until(200), until(101), true),
+            (until(200), none.clone(), true),
+            (indefinite.clone(), until(300), true),
+        ] {
+            let earlier = edit(&fixture, kind, "bank", old.clone());
+            assert_eq!(fixture.apply_as_root(earlier), Outcome::Applied);
+
+            let change = edit(&fixture, kind, "bank", new.clone());
+            assert_eq!(
+                waits(&fixture, &change, UnixMillis(100)),
+                expected,
+                "{kind}: {old} to {new}"
+            );
+        }
+    }
+}
+
+#[test]
 fn pausing_jobs_never_waits_but_resuming_them_does() {
     let only = |operation| Transaction {
         operational: vec![operation],

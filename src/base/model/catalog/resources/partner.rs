@@ -7,9 +7,10 @@ use smart_default::SmartDefault;
 use crate::catalog::folders::{FolderUse, Role, check_not_reserved};
 use crate::catalog::limits::{MAX_PARTNER_FOLDERS, MAX_TEXT_BYTES};
 use crate::catalog::{
-    AdminRole, AllowList, As2Settings, FieldError, KindMetadata, Quota, Ref, Resource, StorageFolder, StoragePath,
-    Tenant,
+    AdminRole, AllowList, As2Settings, FieldError, KindMetadata, Pause, Quota, Ref, Resource, StorageFolder,
+    StoragePath, Tenant,
 };
+use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::units::ByteSize;
 
@@ -32,6 +33,10 @@ pub struct Partner {
     #[default(true)]
     #[schemars(extend("x-filter" = true))]
     pub enabled: bool,
+    /// No transfer delivers to a paused partner or connects to its server. It can still log in and send files.
+    pub paused: bool,
+    /// It is paused until this time. Leave `paused` off, which has no end.
+    pub paused_until: Option<UnixMillis>,
     /// The folders that it owns. Their files count towards its quota, and go with it when it is deleted.
     #[schemars(length(max = MAX_PARTNER_FOLDERS), extend("x-flag" = false, "x-label" = "Own folders"))]
     pub folders: Vec<StorageFolder>,
@@ -112,6 +117,10 @@ Examples:
 
     fn is_suspended(&self) -> bool {
         !self.enabled
+    }
+
+    fn pause_setting(&self) -> Option<Pause> {
+        Pause::from_fields(self.paused, self.paused_until)
     }
 
     fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {

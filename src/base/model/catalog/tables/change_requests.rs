@@ -17,6 +17,8 @@ use crate::ids::Name;
 
 /// Stands for everyone who uses the local socket of a node. No administrator can have this name.
 const SOCKET_USER: &str = "/socket";
+/// Starts the tracking sender of a file that an administrator has uploaded.
+const ADMINISTRATOR_SENDER: &str = "administrator:";
 
 /// The change requests, and the issuers of administrators' credentials. Cloning is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -252,6 +254,42 @@ impl Person {
         !self.aliases.is_disjoint(&other.aliases)
     }
 
+    /// Returns whether this person may have sent a file whose tracking names `sender`.
+    ///
+    /// The user of the local socket has no identity, and so may be any administrator.
+    pub fn may_have_sent(&self, view: &View, sender: &str) -> bool {
+        let own = self.clone().with_email(view);
+
+        let Some(administrator) = sender.strip_prefix(ADMINISTRATOR_SENDER) else {
+            let mut account = Self::without_provider(sender);
+            let email = view.account(sender).and_then(|account| account.spec.email.clone());
+            account.aliases.extend(email.map(|email| email.to_lowercase()));
+            return own.may_be(&account);
+        };
+
+        let uploader = match view.administrators.get(administrator) {
+            Some(local) => Self::administrator(view, &local.name).with_email(view),
+            None => Self::without_provider(administrator),
+        };
+        self.id == SOCKET_USER || own.may_be(&uploader) || view.has_approval() && own.is_related_to(&uploader)
+    }
+
+    /// Identifies the user `NAME` or `PROVIDER/NAME`.
+    fn without_provider(user: &str) -> Self {
+        Self::named(user.split_once('/').map_or(user, |(_, name)| name))
+    }
+
+    /// Adds the e-mail address of a local administrator to the aliases.
+    fn with_email(mut self, view: &View) -> Self {
+        let local = self
+            .administrator
+            .as_ref()
+            .and_then(|name| view.administrators.get(name));
+        let email = local.and_then(|local| local.spec.email.as_ref());
+        self.aliases.extend(email.map(|email| email.to_lowercase()));
+        self
+    }
+
     /// Returns whether another administrator may know the credential.
     pub fn has_issued_credential(&self) -> bool {
         self.issuers.0.iter().any(|(alias, issuance)| {
@@ -404,6 +442,48 @@ impl ChangeRequest {
             reviewed: Vec::new(),
             command: String::new(),
             ..self.clone()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn sender_is_recognized_by_name_and_by_address() {
+        let name = |text: &str| Name::parse(text).unwrap();
+        let mut view = View::default();
+        for (kind, object, spec) in [
+            (
+                Kind::Administrator,
+                "olga",
+                json!({"role": "operator", "email": "Olga@example.org"}),
+            ),
+            (Kind::Account, "treasury", json!({"email": "olga@example.org"})),
+            (Kind::Account, "acme", json!({"email": "olga@acme.example"})),
+        ] {
+            let spec = kind.deserialize_spec(&spec).unwrap();
+            view.substitute(&ObjectKey::new(kind, &name(object)), Some(spec))
+                .unwrap();
+        }
+
+        let olga = Person::administrator(&view, &name("olga"));
+        let socket = Person::named(SOCKET_USER);
+        for (sender, expected) in [
+            ("administrator:olga", [true, true]),
+            ("administrator:sso/Olga", [true, true]),
+            ("administrator:bert", [false, true]),
+            ("administrator:root@node-1", [false, true]),
+            ("olga", [true, false]),
+            ("ldap/olga@example.org", [true, false]),
+            ("treasury", [true, false]),
+            ("acme", [false, false]),
+        ] {
+            let found = [&olga, &socket].map(|person| person.may_have_sent(&view, sender));
+            assert_eq!(found, expected, "{sender}");
         }
     }
 }

@@ -2,12 +2,19 @@
 
 pub(super) mod event_handler;
 pub(super) mod job;
+mod pause;
 mod schedule;
 pub(super) mod transfer;
 
 use crate::request::dispatch::Route;
 
 pub(super) fn routes() -> Vec<Route> {
-    let subjects = [event_handler::routes, job::routes, schedule::routes, transfer::routes];
+    let subjects = [
+        event_handler::routes,
+        job::routes,
+        pause::routes,
+        schedule::routes,
+        transfer::routes,
+    ];
     subjects.iter().flat_map(|routes| routes()).collect()
 }

@@ -1,19 +1,21 @@
-//! The routes of transfers beyond those of every kind: their status, runs, pausing and recorded files.
+//! The routes of transfers beyond those of every kind: their status, runs and recorded files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use argosy_api::files::{TrackingFilter, TrackingState};
-use argosy_api::options::{Count, Revision};
+use argosy_api::options::Count;
 use argosy_api::transfers::{
     FileAction, FilePage, FileSelection, ForgetFiles, GetTransferStatus, ListTransferFiles, ListTransferStatus,
-    MAX_FILES, PauseTransfer, ResumeTransfer, RetryFiles, Run, RunTransfer, SkipFiles, TransferCommand, TransferError,
-    TransferHistory, TransferReply, TransferReport, TransferState, TransferStatus, TransferStatuses,
+    MAX_FILES, PauseEnd, ReleaseFiles, ReleaseRequest, RetryFiles, Run, RunTransfer, SkipFiles, TransferCommand,
+    TransferError, TransferHistory, TransferReply, TransferReport, TransferState, TransferStatus, TransferStatuses,
 };
 use argosy_api::{Problem, ProblemCode};
 use argosy_audit::tracking::{FileSearch, Scope, Topic, Viewer};
 use argosy_events::Event;
-use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Precondition, Transaction, Transfer, View};
+use argosy_model::catalog::tables::change_requests::Person;
+use argosy_model::catalog::{AdminRole, Kind, Object, Transfer, View};
+use argosy_model::clock::UnixMillis;
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
 use argosy_node::peers::{CallError, MemberResponse};
@@ -21,7 +23,6 @@ use argosy_reports::deadlines;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
-use crate::changes::propose;
 use crate::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, REPORTS_ROUTE};
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::{current_view, find, page_size};
@@ -36,8 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
         route(status),
         route(run).cancellable(),
         route(list),
-        route(|call, PauseTransfer { name }| set_paused(call, name, true)),
-        route(|call, ResumeTransfer { name }| set_paused(call, name, false)),
+        route(|call, ReleaseFiles { name, selection }| change(call, name, selection, FileAction::Release)),
         route(|call, RetryFiles { name, selection }| change(call, name, selection, FileAction::Retry)),
         route(|call, SkipFiles { name, selection }| change(call, name, selection, FileAction::Skip)),
         route(|call, ForgetFiles { name, selection }| change(call, name, selection, FileAction::Forget)),
@@ -50,6 +50,7 @@ fn describe(
     transfer: &Object<Transfer>,
     nodes: &[MemberResponse<BTreeMap<Name, TransferReport>>],
     role: AdminRole,
+    now: UnixMillis,
 ) -> TransferStatus {
     let lease = view.operational.leases.get(&Transfer::job_id(&transfer.name));
     let holder = nodes
@@ -78,10 +79,17 @@ fn describe(
         ));
     }
 
+    let pause = view.pause_of(transfer, now);
+    let partner_pause = pause.as_ref().filter(|pause| pause.by.kind == Kind::Partner);
+    let error = partner_pause
+        .map(|pause| format!("its partner `{}` is paused", pause.by.name))
+        .or(error);
+
     TransferStatus {
         name: transfer.name.clone(),
+        pause: pause.as_ref().map(|pause| PauseEnd { until: pause.until }),
         state: match (holder, &report) {
-            _ if transfer.spec.paused || pausing.is_some() || view.operational.pause.is_some() => TransferState::Paused,
+            _ if pause.is_some() || pausing.is_some() || view.operational.pause.is_some() => TransferState::Paused,
             (None, _) => TransferState::Unassigned,
             (Some(node), _) if node.result.is_err() => TransferState::Unreachable,
             _ if error.is_some() => TransferState::Blocked,
@@ -107,7 +115,7 @@ pub(crate) async fn statuses(api: &AdminApi, view: &View, role: AdminRole) -> Ve
     let nodes = api.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
     view.transfers
         .values()
-        .map(|transfer| describe(view, transfer, &nodes, role))
+        .map(|transfer| describe(view, transfer, &nodes, role, api.node.clock.now()))
         .collect()
 }
 
@@ -241,7 +249,7 @@ async fn status(call: Call, GetTransferStatus { name }: GetTransferStatus) -> Re
     let view = call.view();
     let transfer = find(&view.transfers, &name)?;
     let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
-    let mut status = describe(&view, &transfer, &nodes, call.caller.rights.role);
+    let mut status = describe(&view, &transfer, &nodes, call.caller.rights.role, call.node.clock.now());
     add_history(&call, std::slice::from_mut(&mut status)).await;
     add_expected_files(&call, std::slice::from_mut(&mut status)).await;
     Ok(status)
@@ -253,7 +261,10 @@ async fn find_current(call: &Call, name: &Name) -> Result<Arc<Object<Transfer>>,
 
 /// Has the node that runs the transfer `name` carry out `command`. Waits for a lease that is being assigned or moved.
 pub(crate) async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Result<TransferReply, Problem> {
-    let is_change = matches!(command, TransferCommand::Change { .. } | TransferCommand::Resend { .. });
+    let is_change = matches!(
+        command,
+        TransferCommand::Change { .. } | TransferCommand::Resend { .. } | TransferCommand::Release(_)
+    );
     let request = (name.clone(), command);
     let deadline = Instant::now() + limits::TRANSFER_LEASE_DEADLINE;
 
@@ -295,7 +306,8 @@ pub(crate) async fn execute(api: &AdminApi, name: &Name, command: TransferComman
     result.map_err(|error| {
         let kind = match error {
             TransferError::NotRunning => ProblemCode::Unavailable,
-            TransferError::CannotResend(_) => ProblemCode::PreconditionFailed,
+            TransferError::CannotResend(_) | TransferError::Replaced(_) => ProblemCode::PreconditionFailed,
+            TransferError::OwnFile(_) => ProblemCode::Forbidden,
             TransferError::UnknownFile(..) => ProblemCode::NotFound,
             TransferError::TimedOut if is_change => ProblemCode::OutcomeUnknown,
             TransferError::TimedOut | TransferError::Failed(_) => ProblemCode::NodeOperationFailed,
@@ -311,12 +323,15 @@ async fn execute_and_record(
     action: &'static str,
     command: TransferCommand,
 ) -> Result<TransferReply, Problem> {
-    let paths = match &command {
-        TransferCommand::Change { paths, .. } if !paths.is_empty() => {
-            paths.iter().map(|path| Some(path.to_string())).collect()
-        }
-        _ => vec![None],
+    let named = match &command {
+        TransferCommand::Change { paths, .. } => paths.as_slice(),
+        TransferCommand::Release(request) => request.paths.as_slice(),
+        _ => &[],
     };
+    let mut paths = Vec::from_iter(named.iter().map(|path| Some(path.to_string())));
+    if paths.is_empty() {
+        paths.push(None);
+    }
 
     let id = call.node.view().transfers.get(name).map(|transfer| transfer.id);
     let result = execute(call, name, command).await;
@@ -352,11 +367,17 @@ async fn run(call: Call, RunTransfer { name, dry_run }: RunTransfer) -> Result<R
         let problem = Problem::new(ProblemCode::PreconditionFailed, detail);
         return Err(problem.with_hint(format!("run `argosy partner enable {partner}`")));
     }
+
+    let pause = call.node.view().pause_of(&transfer, call.node.clock.now());
     let reply = if dry_run.dry_run {
         execute(&call, &name, TransferCommand::DryRun).await?
-    } else if transfer.spec.paused {
-        let problem = Problem::new(ProblemCode::PreconditionFailed, format!("transfer `{name}` is paused"));
-        return Err(problem.with_hint(format!("run `argosy transfer resume {name}`")));
+    } else if let Some(pause) = pause {
+        if !call.view().contains(pause.by.kind, &pause.by.name) {
+            let detail = format!("transfer `{name}` waits for a partner that is paused");
+            return Err(Problem::new(ProblemCode::PreconditionFailed, detail));
+        }
+        let problem = Problem::new(ProblemCode::PreconditionFailed, format!("{} is paused", pause.by));
+        return Err(problem.with_hint(format!("run `argosy {} resume {}`", pause.by.kind, pause.by.name)));
     } else {
         run_to_completion(async move { execute_and_record(&call, &name, "run", TransferCommand::Run).await }).await?
     };
@@ -365,22 +386,6 @@ async fn run(call: Call, RunTransfer { name, dry_run }: RunTransfer) -> Result<R
         TransferReply::Plan(plan) => Ok(Run::Plan(plan)),
         _ => Err(wrong_reply()),
     }
-}
-
-async fn set_paused(call: Call, name: Name, paused: bool) -> Result<Revision, Problem> {
-    let transfer = find_current(&call, &name).await?;
-    let mut revision = transfer.revision;
-    if transfer.spec.paused != paused {
-        let kind = Kind::Transfer;
-        let spec = transfer.spec.clone();
-        let transaction = Transaction {
-            puts: vec![(name.clone(), Transfer { paused, ..spec }.into())],
-            expected: vec![(ObjectKey { kind, name }, Precondition::Revision(revision))],
-            ..Transaction::default()
-        };
-        revision = propose::commit(&call, &call.caller, transaction).await?;
-    }
-    Ok(Revision { revision })
 }
 
 async fn list(call: Call, ListTransferFiles { name, filter, page }: ListTransferFiles) -> Result<FilePage, Problem> {
@@ -398,7 +403,12 @@ async fn list(call: Call, ListTransferFiles { name, filter, page }: ListTransfer
 
 async fn change(call: Call, name: Name, selection: FileSelection, action: FileAction) -> Result<Count, Problem> {
     call.confirm_role().await?;
-    let FileSelection { mut paths, all } = selection;
+    let FileSelection {
+        mut paths,
+        all,
+        sha256,
+        ids,
+    } = selection;
     if all != paths.is_empty() || paths.len() > MAX_FILES {
         let reason =
             format!("must have either `paths`, a list of up to {MAX_FILES} paths, or `all` with the value true");
@@ -407,7 +417,19 @@ async fn change(call: Call, name: Name, selection: FileSelection, action: FileAc
     paths.sort();
     paths.dedup();
     find_current(&call, &name).await?;
-    match execute_and_record(&call, &name, action.as_str(), TransferCommand::Change { action, paths }).await? {
+
+    let command = if action == FileAction::Release {
+        TransferCommand::Release(Box::new(ReleaseRequest {
+            paths,
+            sha256,
+            ids,
+            actor: call.caller.to_string(),
+            person: Person::of(&call.node.view(), &call.caller.actor),
+        }))
+    } else {
+        TransferCommand::Change { action, paths }
+    };
+    match execute_and_record(&call, &name, action.as_str(), command).await? {
         TransferReply::Changed(count) => Ok(Count { count }),
         _ => Err(wrong_reply()),
     }

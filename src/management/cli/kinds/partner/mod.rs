@@ -6,13 +6,16 @@ mod delete;
 mod show;
 mod test;
 
-use argosy_model::catalog::Partner;
+use argosy_api::partners::{PausePartner, ResumePartner};
+use argosy_api::transfers::PauseEnd;
+use argosy_model::catalog::{Kind, Partner};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use crate::error::CliError;
 use crate::parse;
-use crate::resource::{CustomFlags, CustomVerbs, Extension, Fields, ToPatch, put};
+use crate::pause::{self, EndArgs};
+use crate::resource::{CustomFlags, CustomVerbs, Extension, Fields, NameArg, ToPatch, put};
 use crate::{Context, Run};
 
 /// Adds the flags and verbs of this module.
@@ -54,6 +57,18 @@ pub enum PartnerCommand {
     Test(test::TestArgs),
     /// Print what the partner needs to know: addresses, folders and our keys
     Sheet(create::SheetArgs),
+    /// Stop delivering to a partner and connecting to its server
+    ///
+    /// It can still log in and send files, and other destinations of the same transfers get theirs. With an end, the
+    /// deliveries continue automatically. The new pause replaces an earlier one.
+    Pause {
+        #[command(flatten)]
+        target: NameArg,
+        #[command(flatten)]
+        end: EndArgs,
+    },
+    /// End the pause of a partner
+    Resume(NameArg),
     #[command(flatten)]
     Removal(delete::RemovalCommand),
 }
@@ -64,6 +79,17 @@ impl Run for PartnerCommand {
             Self::Removal(command) => command.run(context).await,
             Self::Sheet(args) => args.run(context).await,
             Self::Test(args) => args.run(context).await,
+            Self::Pause { target, end } => {
+                let name = target.name.clone();
+                let end = PauseEnd::from(end);
+                let changed = context.call(PausePartner { name, end }).await?;
+                pause::print(context, Kind::Partner, &target.name, Some(end), &changed)
+            }
+            Self::Resume(target) => {
+                let name = target.name.clone();
+                let changed = context.call(ResumePartner { name }).await?;
+                pause::print(context, Kind::Partner, &target.name, None, &changed)
+            }
         }
     }
 }

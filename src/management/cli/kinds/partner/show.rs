@@ -48,6 +48,9 @@ fn section(heading: &str, lines: Vec<String>) -> String {
 
 fn describe(name: &Name, mut object: Value, status: &PartnerStatus) -> String {
     let mut text = format!("{name}: {}. {}\n", status.health, status.health.verdict());
+    if let Some(end) = status.pause {
+        text += &format!("Paused {}.\n", crate::pause::describe(end));
+    }
     text.extend(status.problems.iter().map(test::describe));
 
     let mut routes = Vec::new();
@@ -79,6 +82,8 @@ fn describe(name: &Name, mut object: Value, status: &PartnerStatus) -> String {
     text += &section("Credentials", credentials.collect());
 
     let spec = &mut object[field!(Object, spec)];
+    spec[field!(Partner, paused)].take();
+    spec[field!(Partner, paused_until)].take();
     if let Some(all) = decode_field!(spec, Partner, contacts) {
         text += &section("Contacts", all.iter().map(contacts::describe).collect());
         spec[field!(Partner, contacts)] = json!([]);

@@ -5,10 +5,12 @@ mod status;
 
 use std::time::Instant;
 
-use argosy_api::options::{DryRun, Revision};
+use argosy_api::options::DryRun;
 use argosy_api::transfers::{
-    self, GetTransferStatus, PauseTransfer, PlannedFile, ResumeTransfer, RunTransfer, TransferPlan, TransferState,
+    self, GetTransferStatus, PauseEnd, PauseTransfer, PlannedFile, ResumeTransfer, RunTransfer, TransferPlan,
+    TransferState,
 };
+use argosy_model::catalog::Kind;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
@@ -17,9 +19,9 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use self::flags::TransferArgs;
-use crate::client::Reply;
 use crate::error::{CliError, Exit};
 use crate::output::{self, ColumnOf, Format};
+use crate::pause::{self, EndArgs};
 use crate::resource::{CustomFlags, CustomVerbs, Extension, NameArg};
 use crate::{Context, Run, limits};
 
@@ -34,8 +36,8 @@ const PLAN_COLUMNS: &[ColumnOf<PlannedFile>] = &[
 enum TransferCommand {
     /// Show what a transfer is doing, and which files are moving, waiting or failing
     ///
-    /// For what it has done, run `argosy file list --transfer NAME`. To handle a failed file, run `argosy file retry` or
-    /// `argosy file skip`.
+    /// For what it has done, run `argosy file list --transfer NAME`. To handle a failed or held file, run
+    /// `argosy file retry`, `argosy file release` or `argosy file skip`.
     Status {
         #[command(flatten)]
         target: NameArg,
@@ -58,7 +60,15 @@ enum TransferCommand {
         timeout: TimeSpan,
     },
     /// Stop a transfer from starting further files
-    Pause(NameArg),
+    ///
+    /// With an end, the transfer continues automatically, and makes up a scheduled run that it has missed. The new
+    /// pause replaces an earlier one.
+    Pause {
+        #[command(flatten)]
+        target: NameArg,
+        #[command(flatten)]
+        end: EndArgs,
+    },
     /// Let a paused transfer continue
     Resume(NameArg),
 }
@@ -77,11 +87,6 @@ pub fn customize(extension: &mut Extension) {
 
 impl Run for TransferCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let print = |name, outcome, changed: Reply<Revision>| {
-            let message = format!("transfer `{name}` {outcome} (revision {})", changed.revision);
-            context.print(&message, &changed.json)
-        };
-
         match self {
             Self::Status { target, watch } => status::print(context, &target.name, watch).await,
             Self::Run {
@@ -103,9 +108,16 @@ impl Run for TransferCommand {
                     }
                 }
             }
-            Self::Pause(NameArg { name }) => print(name.clone(), "paused", context.call(PauseTransfer { name }).await?),
-            Self::Resume(NameArg { name }) => {
-                print(name.clone(), "resumed", context.call(ResumeTransfer { name }).await?)
+            Self::Pause { target, end } => {
+                let name = target.name.clone();
+                let end = PauseEnd::from(end);
+                let changed = context.call(PauseTransfer { name, end }).await?;
+                pause::print(context, Kind::Transfer, &target.name, Some(end), &changed)
+            }
+            Self::Resume(target) => {
+                let name = target.name.clone();
+                let changed = context.call(ResumeTransfer { name }).await?;
+                pause::print(context, Kind::Transfer, &target.name, None, &changed)
             }
         }
     }

@@ -6,7 +6,7 @@ use argosy_api::ProblemCode;
 use argosy_api::objects::Object;
 use argosy_api::transfers::{
     ActiveFile, FileFilter, FileState, GetTransferStatus, ListTransferFiles, ListTransferStatus, MAX_NOTED_FILES,
-    NotedFile, RecordedFile, RunSummary, TransferStatus,
+    NotedFile, PauseEnd, RecordedFile, RunSummary, TransferStatus,
 };
 use argosy_model::catalog::{Transfer, TransferBatch, TransferDestination, TransferMode, TransferTrigger};
 use argosy_model::ids::Name;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::error::CliError;
 use crate::output::{self, Format, describe, format_scalar, format_time, one_line};
 use crate::resource::nested::items;
-use crate::{Context, limits};
+use crate::{Context, limits, pause};
 
 /// Moves the cursor to the top left corner, and clears the screen (ECMA-48).
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -66,6 +66,7 @@ pub fn describe(fields: &mut Value) {
     fields["node"] = status[field!(TransferStatus, node)].take();
     fields["error"] = status[field!(TransferStatus, error)].take();
     fields[field!(Transfer, paused)].take();
+    fields[field!(Transfer, paused_until)] = status[field!(TransferStatus, pause)][field!(PauseEnd, until)].take();
     let batch = &mut fields[field!(Transfer, batch)];
     batch["zip_password_set"].take();
     if batch[field!(TransferBatch, zip)].is_null() {
@@ -88,7 +89,9 @@ pub async fn print(context: &Context, name: &Name, watch: bool) -> Result<(), Cl
     loop {
         let mut status = context.call(GetTransferStatus { name: name.clone() }).await?;
         let failed = failed_files(context, &status, if watch { MAX_NOTED_FILES } else { usize::MAX }).await;
-        status.json["failed_files"] = json!(failed);
+        let (held, others): (Vec<_>, Vec<_>) = failed.iter().partition(|file| file.held.is_some());
+        status.json["failed_files"] = json!(others);
+        status.json["held_files"] = json!(held);
 
         let text = match context.format {
             Format::Table => render(&status, &failed),
@@ -112,10 +115,10 @@ pub async fn print(context: &Context, name: &Name, watch: bool) -> Result<(), Cl
     }
 }
 
-/// Returns about `limit` of the files that are being retried, have failed or are in doubt. A viewer gets none.
+/// Returns about `limit` of the files that are retrying, failed, in doubt or held. A viewer gets none.
 async fn failed_files(context: &Context, status: &TransferStatus, limit: usize) -> Vec<RecordedFile> {
     let report = status.report.as_ref();
-    if report.is_none_or(|report| report.retrying + report.failed + report.in_doubt == 0) {
+    if report.is_none_or(|report| report.retrying + report.failed + report.in_doubt + report.held == 0) {
         return Vec::new();
     }
     let list = |page| ListTransferFiles {
@@ -141,6 +144,7 @@ fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
         ("State", status.state.to_string()),
         ("Node", one_line(status.node.as_deref().unwrap_or("-"))),
     ];
+    lines.extend(status.pause.map(|end| ("Paused", pause::describe(end))));
     lines.extend(status.error.iter().map(|error| ("Error", one_line(error))));
     if let Some(history) = &status.history {
         lines.push((
@@ -171,6 +175,9 @@ fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
         ("Failed", report.failed.to_string()),
         ("In doubt", report.in_doubt.to_string()),
     ]);
+    if report.held > 0 {
+        lines.push(("Held", report.held.to_string()));
+    }
     let last_run = |run: &RunSummary| format!("{}: {}", format_time(run.finished_at), format_run(run));
     lines.extend(report.last_run.as_ref().map(|run| ("Last run", last_run(run))));
     lines.extend(report.next_run.map(|next| ("Next run", format_time(next))));
@@ -191,7 +198,12 @@ fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
                 .map(|file| json!({ "path": file.path.to_string(), "reason": file.reason })),
         )
     };
-    let failed = failed.iter().map(|file| {
+    let held = failed.iter().filter_map(|file| {
+        let held = file.held.as_ref()?;
+        let size = compact_size(file.size);
+        Some(json!({ "path": file.path.to_string(), "size": size, "sender": held.sender, "sha256": held.sha256 }))
+    });
+    let failed = failed.iter().filter(|file| file.held.is_none()).map(|file| {
         json!({
             "path": file.path.to_string(),
             "state": file.state,
@@ -202,6 +214,7 @@ fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
     });
     let tables = json!({
         "failed_files": Value::from_iter(failed),
+        "held_files": Value::from_iter(held),
         "copying": Value::from_iter(report.active.iter().map(active)),
         "waiting": noted(&report.waiting_files),
         "ignored": noted(&report.ignored_files),

@@ -17,6 +17,7 @@ pub fn routes() -> Router {
         sheet::routes(),
         show::routes(),
         wizard::routes(),
+        super::pause::routes(),
     ];
     routes.into_iter().fold(Router::new(), Router::merge)
 }

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use argosy_api::options::DryRun;
 use argosy_api::transfers::{
     FileFilter, FilePage, FileSelection, FileState, ForgetFiles, GetTransferStatus, ListTransferFiles,
-    ListTransferStatus, PauseTransfer, ResumeTransfer, RetryFiles, Run, RunTransfer, SkipFiles, TransferPlan,
-    TransferReport, TransferState, TransferStatus,
+    ListTransferStatus, PauseTransfer, ReleaseFiles, ResumeTransfer, RetryFiles, Run, RunTransfer, SkipFiles,
+    TransferPlan, TransferReport, TransferState, TransferStatus,
 };
-use argosy_model::catalog::Transfer;
+use argosy_model::catalog::{Pausable, Transfer};
+use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::text::{plural, visible};
@@ -46,7 +47,7 @@ pub fn href(name: impl ToString) -> String {
 pub fn tone(state: impl ToString) -> &'static str {
     match state.to_string().as_str() {
         "idle" | "running" | "active" | "delivered" | "collected" | "on-time" => "ok",
-        "waiting" | "expected" => "info",
+        "waiting" | "expected" | "held" => "info",
         "retrying" | "unassigned" | "unreachable" | "in-doubt" | "late" | "rejected" => "warning",
         "blocked" | "failed" | "failing" | "missed" => "danger",
         _ => "",
@@ -105,6 +106,11 @@ impl TransferPage<'_> {
         self.ctx.can_change(Kind::Transfer, &self.transfer.object.spec)
     }
 
+    /// Returns whether the transfer itself is paused, and not only its partner.
+    fn is_paused(&self) -> bool {
+        self.transfer.spec.pause_at(Clock::system().now()).is_some()
+    }
+
     /// Returns the number of files in the source that are neither being copied nor held.
     fn waiting(&self) -> u64 {
         let report = &self.report;
@@ -125,7 +131,7 @@ impl TransferPage<'_> {
     /// Returns whether files need attention.
     fn shows_files(&self) -> bool {
         let report = &self.report;
-        self.ctx.is_auditor() && report.failed + report.retrying + report.in_doubt > 0
+        self.ctx.is_auditor() && report.failed + report.retrying + report.in_doubt + report.held > 0
     }
 
     fn trigger(&self) -> String {
@@ -193,7 +199,10 @@ async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Resu
                 Run::Started { .. } => "Started",
             }
         }
-        "pause" => ctx.call(PauseTransfer { name }).await.map(|_| "Paused")?,
+        "pause" => {
+            let end = super::pause::end(&ctx.form)?;
+            ctx.call(PauseTransfer { name, end }).await.map(|_| "Paused")?
+        }
         "resume" => ctx.call(ResumeTransfer { name }).await.map(|_| "Resumed")?,
         _ => return Ok(ctx.redirect(&location, &change_files(&ctx, name, &action).await?)),
     };
@@ -212,9 +221,12 @@ async fn change_files(ctx: &Context, name: Name, action: &str) -> Result<String>
     let selection = FileSelection {
         paths: paths.map_err(Error::invalid)?,
         all: ctx.form.has("all"),
+        sha256: ctx.form.all("sha256").into_iter().map(str::to_owned).collect(),
+        ids: Vec::new(),
     };
     let (outcome, changed) = match action {
         "retry" => ("Retrying", ctx.call(RetryFiles { name, selection }).await?),
+        "release" => ("Released", ctx.call(ReleaseFiles { name, selection }).await?),
         "skip" => ("Skipped", ctx.call(SkipFiles { name, selection }).await?),
         "forget" => ("Forgot", ctx.call(ForgetFiles { name, selection }).await?),
         _ => return Err(Error::not_found()),

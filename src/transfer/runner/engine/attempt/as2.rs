@@ -81,6 +81,7 @@ impl Attempt<'_> {
     /// Sends `content` until the partner has confirmed it, and returns the handle with its size and hash.
     pub(super) async fn send_message(
         &self,
+        route: &Route,
         partner: &Name,
         handle: &Handle,
         content: &Content,
@@ -104,6 +105,7 @@ impl Attempt<'_> {
             as2.wait(&file).await.map_err(|error| fault(partner, error))?;
             if as2.doubt(&file).is_some() {
                 self.slot.take().await?;
+                self.run.partners.check(&route.spec)?;
             }
         }
     }

@@ -264,7 +264,7 @@ impl Attempt<'_> {
         self.watch(Dependency::Steps, source.storage, result.map_err(step_fault))
     }
 
-    async fn hash(&self, content: &copy::Content) -> Result<PrefixHash, Fault> {
+    pub(super) async fn hash(&self, content: &copy::Content) -> Result<PrefixHash, Fault> {
         self.slot.take().await?;
         let extend = async |mut hash: PrefixHash, data: Bytes| {
             hash.extend(&data);
@@ -482,7 +482,7 @@ impl Attempt<'_> {
         *self.outputs.quota.lock() = None;
 
         if let Some(partner) = &route.spec.as2_partner {
-            return self.send_message(partner, handle, &content).boxed().await;
+            return self.send_message(route, partner, handle, &content).boxed().await;
         }
 
         let destination = self.destination(&route.key, handle.is_marker)?;
@@ -521,6 +521,7 @@ impl Destinations for Attempt<'_> {
     async fn outputs(&self, key: &str, content: Content<'_>) -> Result<Outputs, Fault> {
         let unmatched = |_| Fault::new(FaultKind::Permanent, "the file matches the filter of no destination");
         let route = self.route(key).map_err(unmatched)?;
+        self.check_release(key, content).boxed().await?;
         self.check_recovery(route).await?;
         self.outputs.clear();
         self.check_resent_copy(content).boxed().await?;

@@ -7,6 +7,7 @@ mod destinations;
 mod outcome;
 mod partners;
 mod record;
+mod release;
 mod slot;
 mod source;
 
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 use self::destinations::OutputFiles;
 use self::partners::PartnerWaits;
 use self::record::FileRecord;
+use self::release::ReleaseCheck;
 use self::slot::Slot;
 use super::TransferRun;
 use super::batch::{Batch, Member};
@@ -65,6 +67,7 @@ pub(super) struct Attempt<'a> {
     /// The last failure of the steps or at a destination. The protocol reports an outage of another destination instead.
     failure: Mutex<Option<String>>,
     partner_waits: PartnerWaits,
+    release_check: ReleaseCheck,
 }
 
 fn step_fault(error: StepError) -> Fault {
@@ -130,6 +133,7 @@ impl<'a> Attempt<'a> {
             has_noted_outage: AtomicBool::new(false),
             failure: Mutex::new(None),
             partner_waits: PartnerWaits::default(),
+            release_check: ReleaseCheck::default(),
         }
     }
 

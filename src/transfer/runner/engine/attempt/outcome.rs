@@ -102,6 +102,11 @@ impl Attempt<'_> {
         };
 
         if self.run.queue.state(self.key) != Some(FileState::Active) {
+            let is_unreleased = record.hold == Some(Hold::Unreleased);
+            if is_unreleased && !self.config.spec.require_release {
+                return self.end_hold(record).boxed().await.map(|()| Duration::ZERO);
+            }
+
             let has_failed = record.hold == Some(Hold::Failed) && record.stage == Stage::Sending;
             let has_progress = record.has_progress();
             let outcome = self.protocol().resume(record).await?;
@@ -109,13 +114,17 @@ impl Attempt<'_> {
             // A failed file that has left a remote source may be lost: its server may have deleted it after the
             // download, and an earlier run may have had the only copy.
             let is_remote_source = self.source.endpoint().is_remote() && self.is_file();
-            if has_failed
+            if (has_failed || is_unreleased)
                 && is_remote_source
                 && matches!(outcome, Outcome::Gone { .. })
                 && (has_progress || self.source.version(None).boxed().await == Ok(None))
             {
                 self.run.status.count_failure();
-                self.record_departure("the file had failed, and has left the source before every destination had it");
+                self.record_departure(if is_unreleased {
+                    "the file has left the source before it was released"
+                } else {
+                    "the file had failed, and has left the source before every destination had it"
+                });
             }
             return Ok(Duration::ZERO);
         }
@@ -198,6 +207,7 @@ impl Attempt<'_> {
 
     /// Reports the outcome, and returns the delay before the next attempt.
     pub async fn conclude(&self, outcome: Outcome) -> Result<Duration, Fenced> {
+        let outcome = self.hold_if_unreleased(outcome).boxed().await?;
         let run = self.run;
         let retry = &self.config.spec.retry;
         let record = self.record.committed();
@@ -237,6 +247,7 @@ impl Attempt<'_> {
                 run.status.count_failure();
                 self.record_departure("the source changed or was removed before every destination had it");
             }
+            Outcome::Held(Hold::Unreleased) => {}
             Outcome::Held(hold) => {
                 run.status.count_failure();
                 if let Some(record) = record

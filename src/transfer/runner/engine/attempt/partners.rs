@@ -71,7 +71,7 @@ impl Attempt<'_> {
         senders
     }
 
-    /// Fails if `target` at `route` belongs to a disabled partner, as it can with subfolders or a name template.
+    /// Fails if `target` at `route` belongs to a disabled or paused partner, as it can with subfolders or a template.
     pub(super) fn check_target(&self, route: &Route, target: &VirtualPath) -> Result<(), Fault> {
         if route.spec.as2_partner.is_some() {
             return Ok(());
@@ -80,7 +80,7 @@ impl Attempt<'_> {
         let checked = self
             .run
             .partners
-            .check_location(&StoragePath::new(&route.storage, target));
+            .check_target(&StoragePath::new(&route.storage, target));
         checked.inspect_err(|_| {
             self.has_noted_outage.store(true, Ordering::Relaxed);
             self.partner_waits.destinations.lock().insert(route.key.clone());

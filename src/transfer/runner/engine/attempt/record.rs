@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::Attempt;
 use crate::endpoint::Handle;
-use crate::engine::ledger::{FileDetails, FileRow, Published, json_length};
+use crate::engine::ledger::{FileDetails, FileRow, Published, Release, json_length};
 
 /// The bytes of a record that the list for the script after the delivery may take.
 const MAX_DELIVERED_BYTES: usize = 8 * 1024;
@@ -81,6 +81,14 @@ impl FileRecord {
     /// Returns the seed of the file's AS2 messages, which is `new_seed` if it had none.
     pub(super) fn message_seed(&self, new_seed: String) -> String {
         self.details.lock().message_seed.get_or_insert(new_seed).clone()
+    }
+
+    pub(super) fn release(&self) -> Option<Release> {
+        self.details.lock().release.clone()
+    }
+
+    pub(super) fn set_release(&self, release: Release) {
+        self.details.lock().release = Some(release);
     }
 
     /// Adds an output to the list for the script after the delivery, if there is room.

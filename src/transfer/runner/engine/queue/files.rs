@@ -86,6 +86,7 @@ pub(super) struct Files {
     unsettled: HashMap<FileKey, UploadKey>,
     pub failed: u64,
     pub in_doubt: u64,
+    pub unreleased: u64,
     pub active: HashMap<FileKey, Active>,
     /// The number of active files that only wait for their removal.
     lingering: usize,
@@ -145,6 +146,7 @@ impl Files {
         for (count, state) in [
             (&mut self.failed, FileState::Failed),
             (&mut self.in_doubt, FileState::InDoubt),
+            (&mut self.unreleased, FileState::Held),
         ] {
             *count = *count + u64::from(after == Some(state)) - u64::from(before == Some(state));
         }
@@ -287,7 +289,7 @@ impl Files {
     }
 
     pub(super) fn push(&mut self, key: FileKey, work: Work) {
-        let queue = if matches!(work, Work::Change(..) | Work::Resend(..)) {
+        let queue = if matches!(work, Work::Change(..) | Work::Release(..) | Work::Resend(..)) {
             &mut self.changes
         } else {
             &mut self.urgent

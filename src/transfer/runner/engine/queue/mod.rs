@@ -25,6 +25,7 @@ use self::files::{Files, Outage};
 use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileKey, FileRow};
+use super::release::ReleaseOrder;
 use super::renames::UploadKey;
 use super::tracking::ResendOrder;
 use crate::endpoint::{Handle, Obstacle};
@@ -52,6 +53,8 @@ pub(super) enum Work {
     Sweep(VirtualPath, String),
     /// Carry out an operator's request, and reply if it applied.
     Change(FileAction, oneshot::Sender<()>),
+    /// Release a held file, and reply if it was still the same.
+    Release(Box<ReleaseOrder>, oneshot::Sender<()>),
     /// Commit that a file is to be sent again, and reply unless it already is.
     Resend(Box<ResendOrder>, oneshot::Sender<()>),
 }
@@ -107,6 +110,8 @@ pub(super) struct Load {
     pub retrying: usize,
     /// Those that have failed or are in doubt.
     pub held: u64,
+    /// Those that wait to be released.
+    pub unreleased: u64,
 }
 
 /// The attempts so far at a file that is never as it was listed, and the delay before the next.
@@ -434,6 +439,7 @@ impl Queue {
             overflow: files.overflow,
             retrying: files.retrying(),
             held: files.failed + files.in_doubt,
+            unreleased: files.unreleased,
         }
     }
 
@@ -479,6 +485,7 @@ impl Queue {
             retrying: files.retries.len() as u64,
             failed: files.failed,
             in_doubt: files.in_doubt,
+            held: files.unreleased,
             active: active.collect(),
             ..TransferReport::default()
         }

@@ -4,6 +4,8 @@ mod disabled_partners;
 mod jobs;
 mod loops;
 mod partner;
+mod pauses;
+mod releases;
 mod server;
 mod troubles;
 

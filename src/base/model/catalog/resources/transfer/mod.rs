@@ -26,9 +26,10 @@ pub use self::steps::*;
 use crate::catalog::folders::{FolderUse, Relation, Role};
 use crate::catalog::unused::{UnusedFields, refuse_unused};
 use crate::catalog::{
-    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Object, Partner, Ref, Resource, Script, Storage,
+    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Object, Partner, Pause, Ref, Resource, Script, Storage,
     StoragePath, Tenant, View,
 };
+use crate::clock::UnixMillis;
 use crate::expansion::ExpansionLimit;
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -51,6 +52,9 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(extend("x-filter" = true))]
     pub paused: bool,
+    /// It is paused until this time. Leave `paused` off, which has no end.
+    #[serde(default)]
+    pub paused_until: Option<UnixMillis>,
     /// Whether files are delivered, or only removed when they are old.
     #[serde(default)]
     #[schemars(extend("x-label" = "Purpose"))]
@@ -73,6 +77,10 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(title = "Batches", extend("x-flag-prefix" = "batch"))]
     pub batch: TransferBatch,
+    /// Hold each file, before any step, until an administrator other than its sender releases it.
+    #[serde(default)]
+    #[schemars(extend("x-label" = "Hold each file for release"))]
+    pub require_release: bool,
     /// What is done to each file before it is delivered, in this order.
     #[serde(default)]
     #[schemars(length(max = 16))]
@@ -206,12 +214,14 @@ impl Transfer {
             tenant: None,
             partner: None,
             paused: false,
+            paused_until: None,
             mode: TransferMode::default(),
             source,
             trigger: TransferTrigger::default(),
             time_zone: None,
             holidays: None,
             batch: TransferBatch::default(),
+            require_release: false,
             steps: Vec::new(),
             destinations,
             after: AfterDelivery::default(),
@@ -369,10 +379,21 @@ impl Transfer {
         self.batch != TransferBatch::default() || self.destinations.iter().any(TransferDestination::has_batch_marker)
     }
 
-    /// Returns whether `other` is the same transfer, apart from being paused or not.
-    pub fn differs_only_in_pause(&self, other: &Self) -> bool {
-        let paused = other.paused;
-        Self { paused, ..self.clone() } == *other
+    fn validate_release(&self) -> Result<(), FieldError> {
+        if !self.require_release {
+            return Ok(());
+        }
+
+        let reason = if self.mode == TransferMode::Retention {
+            "cannot be combined with `mode: retention`, which delivers nothing"
+        } else if self.has_batches() {
+            "cannot be combined with batches, because each file is released on its own"
+        } else if self.source.strict_order {
+            "cannot be combined with `source.strict_order`, because files are delivered in the order of their release"
+        } else {
+            return Ok(());
+        };
+        Err(FieldError::new("require_release", reason))
     }
 
     fn refuse_unused_fields(&self) -> Result<(), FieldError> {
@@ -511,6 +532,10 @@ Examples:
         folders
     }
 
+    fn pause_setting(&self) -> Option<Pause> {
+        Pause::from_fields(self.paused, self.paused_until)
+    }
+
     fn partner(&self) -> Option<&Name> {
         self.partner.as_deref()
     }
@@ -521,6 +546,7 @@ Examples:
 
     fn validate(&mut self) -> Result<(), FieldError> {
         self.validate_mode()?;
+        self.validate_release()?;
         let pattern = self.source.validate().map_err(|error| error.within("source"))?;
         self.validate_dates()?;
         steps::validate_conversions(&self.steps)?;

@@ -35,6 +35,14 @@ fn rejects_contradictory_specs() {
             json!({ "mode": "retention", "destinations": [], "source": old, "after": "archive" }),
             "archive",
         ),
+        (
+            json!({ "require_release": true, "batch": { "zip": "all.zip" } }),
+            "require_release",
+        ),
+        (
+            json!({ "require_release": true, "source": { "storage": "files", "strict_order": true } }),
+            "require_release",
+        ),
         (json!({ "archive": { "path": "/old" } }), "archive"),
         (json!({ "trigger": { "cron": "0 25 * * *" } }), "trigger.cron"),
         (json!({ "trigger": { "cron": "0 6 30 2 *" } }), "trigger.cron"),

@@ -1,0 +1,132 @@
+//! Decides which held files an administrator may release. `attempt::release` holds them.
+
+use argosy_api::transfers::{FileAction, FileState, HeldFile, MAX_FILES, ReleaseRequest, TransferError};
+use argosy_model::catalog::tables::change_requests::Person;
+use tokio::sync::oneshot;
+
+use super::TransferRun;
+use super::config::Config;
+use super::control::failed;
+use super::ledger::{FileRow, Release};
+use super::queue::Work;
+
+/// A release that has been authorized for one file.
+pub(super) struct ReleaseOrder {
+    /// The hold that was examined. The order applies to no later one.
+    pub held: Release,
+    pub actor: String,
+}
+
+impl FileRow {
+    /// Returns the release that the file waits for.
+    fn awaited_release(&self) -> Option<&Release> {
+        if self.state() != FileState::Held {
+            return None;
+        }
+        self.file.release.as_ref()
+    }
+
+    /// Describes the file if it is held.
+    pub(super) fn held(&self) -> Option<HeldFile> {
+        let release = self.awaited_release()?;
+        let tracking = self.file.tracking.as_ref();
+        Some(HeldFile {
+            sha256: release.sha256.clone(),
+            since: release.held_at,
+            tracking_id: tracking.map(|tracking| tracking.id.clone()),
+            sender: tracking.and_then(|tracking| tracking.sender.clone()),
+        })
+    }
+}
+
+impl TransferRun {
+    /// Returns whether the latest configuration has `require_release`.
+    pub(super) fn requires_release(&self) -> bool {
+        let config = self.config.lock();
+        config.as_ref().is_none_or(|config| config.spec.require_release)
+    }
+
+    /// Continues with the held files if `config` requires no release.
+    pub(super) fn resume_held_files(&self, config: &Config) {
+        if config.spec.require_release || self.queue.load().unreleased == 0 {
+            return;
+        }
+
+        let keys = self.queue.keys(|state| state == FileState::Held, None, usize::MAX);
+        self.queue
+            .push_batch(keys.into_iter().map(|key| (key, Work::Resume)).collect());
+    }
+
+    /// Releases the files of `request`, and returns their number. If a named file is refused, none is released.
+    pub(super) async fn release(&self, config: &Config, request: &ReleaseRequest) -> Result<u64, TransferError> {
+        let requested_at = self.node.clock.now();
+
+        let mut orders = Vec::new();
+        for key in self.keys_for(config, FileAction::Release, request.paths.clone())? {
+            let Some(row) = self.ledger.file(key).await.map_err(failed)? else {
+                continue;
+            };
+            let Some(held) = row.awaited_release() else { continue };
+
+            let tracking = row.file.tracking.as_ref();
+            let has_id = request.ids.is_empty() || tracking.is_some_and(|tracking| request.ids.contains(&tracking.id));
+            let has_hash = request.sha256.is_empty() || request.sha256.contains(&held.sha256);
+
+            let refusal = if !has_id || !has_hash || held.held_at > requested_at {
+                TransferError::Replaced(row.file.path.clone())
+            } else if self.may_have_sent(config, &request.person, &row).await? {
+                TransferError::OwnFile(row.file.path.clone())
+            } else {
+                orders.push((key, held.clone()));
+                continue;
+            };
+
+            if !request.paths.is_empty() {
+                return Err(refusal);
+            }
+        }
+
+        let mut count = 0;
+        for batch in orders.chunks(MAX_FILES) {
+            let mut replies = Vec::new();
+            for (key, held) in batch {
+                let order = ReleaseOrder {
+                    held: held.clone(),
+                    actor: request.actor.clone(),
+                };
+                let (reply, receiver) = oneshot::channel();
+                self.queue.push(*key, Work::Release(Box::new(order), reply));
+                replies.push(receiver);
+            }
+            for reply in replies {
+                count += u64::from(reply.await.is_ok());
+            }
+        }
+
+        // Request a scan, which finds the files that have replaced held ones.
+        if config.spec.trigger.is_continuous() {
+            self.request_scan();
+        }
+        Ok(count)
+    }
+
+    /// Returns whether `person` may be the sender of the file.
+    async fn may_have_sent(&self, config: &Config, person: &Person, row: &FileRow) -> Result<bool, TransferError> {
+        let Some(tracking) = &row.file.tracking else {
+            return Ok(false);
+        };
+
+        // The record can lack the sender, and that of a tenant has a pseudonym for a sender outside the tenant.
+        let tracked = self.node.tracker.file(&tracking.id).await;
+        if tracked.is_none() && config.spec.tenant.is_some() && tracking.sender_id.is_none() {
+            return Err(failed(
+                "the sender is not in the audit index of the transfer's node; try again",
+            ));
+        }
+
+        let view = (self.node.views)();
+        let indexed = tracked.and_then(|tracked| tracked.sender);
+        let mut senders = tracking.sender.iter().chain(&indexed);
+        Ok(senders.any(|sender| person.may_have_sent(&view, sender)))
+    }
+}
