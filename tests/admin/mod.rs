@@ -9,6 +9,7 @@ mod openapi;
 mod port;
 mod roles;
 mod search;
+mod stored_files;
 pub(super) mod tenant_budgets;
 mod tenant_names;
 mod tenant_privacy;

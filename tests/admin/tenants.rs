@@ -198,6 +198,11 @@ impl Victim {
                 json!({"spec": {"tenant": "finance"}, "via": "login"}),
                 json!({"route": "planted", "via": "login"}),
             ],
+            "move" => vec![
+                json!({"path": "/finance/stolen"}),
+                json!({"storage": name, "path": "/planted"}),
+            ],
+            "upload" => vec![json!("planted")],
             "forget" => vec![json!({"paths": ["/a"]})],
             "folders" => vec![json!({"paths": ["/planted"]})],
             "temporary-credentials" => vec![json!({"expires_at": "2099-01-01T00:00:00Z"})],
@@ -223,7 +228,7 @@ impl Victim {
         } else {
             vec![target.clone()]
         };
-        if path.starts_with("/api/v1/storages/{name}/") {
+        if path.starts_with("/api/v1/storages/{name}/") || path.starts_with("/api/v1/stored-files/") {
             targets.push(path.replace("{name}", "files"));
         }
         if path.ends_with("/diff") {

@@ -85,6 +85,8 @@ pub enum Place {
     Body,
     /// The JSON body, which may be empty instead of `{}`.
     OptionalBody,
+    /// The body as a stream of bytes. The field is a placeholder; a client sends the bytes beside the [`Request`].
+    Content,
 }
 
 /// An HTTP request without a server and credentials.
@@ -132,6 +134,11 @@ impl Declaration {
         options.any(|part| part.schema["properties"].get(name).is_some())
     }
 
+    /// Returns whether the body of a request is a stream of bytes.
+    pub fn has_content(&self) -> bool {
+        self.parts.iter().any(|part| part.place == Place::Content)
+    }
+
     pub(crate) fn request(&self, values: Vec<Value>) -> Request {
         let mut target = self.path.to_owned();
         let mut query = Vec::new();
@@ -154,6 +161,7 @@ impl Declaration {
                     headers.extend(part.pairs(&value).map(|(name, text)| (name.to_ascii_lowercase(), text)))
                 }
                 Place::Body | Place::OptionalBody => body = Some(value),
+                Place::Content => {}
             }
         }
 

@@ -111,8 +111,8 @@ pub struct UnreachableNode {
 #[schemars(extend("x-media-type" = "text/event-stream"))]
 pub struct EventStream;
 
-/// A response that is a file.
-#[derive(Serialize, Deserialize, JsonSchema)]
+/// A body that is a file.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(extend("x-media-type" = "application/octet-stream"))]
 pub struct Binary;
 

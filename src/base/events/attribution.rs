@@ -138,6 +138,10 @@ impl Event {
     /// Returns the object that the event is about. An event that is not listed here belongs to no tenant.
     #[rustfmt::skip]
     pub(crate) fn subject(&self) -> Option<(Kind, &str)> {
+        if let Some(file) = self.handled_file() {
+            return Some((Kind::Tenant, file.tenant.as_ref()?.as_str()));
+        }
+
         Some(match self {
             Self::FileOperation(operation) if operation.details.provider.is_none() => (Kind::Account, operation.account.as_str()),
             Self::CatalogChanged { tenant, .. }

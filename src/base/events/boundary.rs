@@ -17,8 +17,15 @@ use crate::{Attribution, Event, FileOrigin};
 const MAX_EVENT_DELAY: Duration = Duration::from_secs(300);
 
 impl Tracking {
-    /// Forgets the sender unless it is an account of `tenant`.
+    /// Forgets the sender unless it is an account of `tenant`, or an administrator who is not limited to other tenants.
     pub fn limit_to(&mut self, tenant: &Name, view: &View) {
+        if let Some(name) = self.administrator() {
+            let administrator = view.administrators.get(name);
+            if administrator.is_none_or(|administrator| administrator.spec.rights().covers(Some(tenant))) {
+                return;
+            }
+        }
+
         let accounts = view.objects(Kind::Account);
         let is_own = |name: &str| accounts.id(name) == self.sender_id && accounts.tenant(name).as_ref() == Some(tenant);
         if !self.sender.as_deref().is_some_and(is_own) {
@@ -134,6 +141,17 @@ pub(crate) fn confine<'a>(
             boundary.limit_pending(&mut operation.details.pending);
             if let Some(tracking) = &mut operation.details.tracking {
                 tracking.limit_to(&tenant, view);
+            }
+        }
+        Event::AdminFileRenamed { file, .. }
+        | Event::AdminFileMoved { file, .. }
+        | Event::AdminFileDeleted { file, .. }
+        | Event::AdminFileDownloaded { file, .. }
+        | Event::AdminFileUploaded { file, .. } => {
+            boundary.limit_pending(&mut file.pending);
+            if let Some(tracking) = &mut file.tracking {
+                tracking.limit_to(&tenant, view);
+                attribution.account_id = tracking.sender_id;
             }
         }
         Event::TransferStep { origin, .. } => boundary.limit_origin(origin, attribution),

@@ -22,8 +22,8 @@ use crate::limits::MAX_CONSTANTS;
 use crate::tracking::Tracking;
 use crate::{
     AdminRequest, ArrivalRoute, As2Subject, Attribution, DeadlineProgress, Event, EventOutcome, EventType, FileDetails,
-    FileOperation, FileOrigin, FileVerb, Outcome, PresentedCertificate, ReasonCode, Requester, SourceAction,
-    TransferredFile, json,
+    FileOperation, FileOrigin, FileVerb, HandledFile, Outcome, PresentedCertificate, ReasonCode, Requester,
+    SourceAction, TransferredFile, json,
 };
 
 /// An event that was read from a journal.
@@ -113,6 +113,7 @@ flattened! {
         target_storage, target_storage_path, size, sha256, via, source, scanner, threat, quarantine_path, accepted
     }
     AdminRequest { requester, outcome }
+    HandledFile { storage, path, target_storage, target, size, tracking, arrived, pending, tenant }
     FileOrigin { tracking, account, provider, groups }
     TransferredFile {
         transfer, storage, path, target_storage, target, size, sha256, arrived_at, origin, destinations, destination,

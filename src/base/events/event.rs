@@ -12,8 +12,8 @@ use crate::decode::{Decode, Line};
 use crate::prose::{Sentence, sentence};
 use crate::tracking::Tracking;
 use crate::{
-    AdminRequest, As2Subject, ChangeStep, DeadlineProgress, EventOutcome, FileOperation, FileOrigin, FileVerb, Outcome,
-    ReasonCode, Requester, Severity, SourceAction, TransferredFile, json,
+    AdminRequest, As2Subject, ChangeStep, DeadlineProgress, EventOutcome, FileOperation, FileOrigin, FileVerb,
+    HandledFile, Outcome, ReasonCode, Requester, Severity, SourceAction, TransferredFile, json,
 };
 
 /// Defines [`Event`]. Each variant has a doc comment and the attribute `#[event(NUMBER, NAME, SEVERITY, CODE)]`.
@@ -181,12 +181,27 @@ impl Event {
         }
     }
 
+    /// Returns the file, if this is the event of an administrator's operation on one.
+    pub fn handled_file(&self) -> Option<&HandledFile> {
+        match self {
+            Self::AdminFileRenamed { file, .. }
+            | Self::AdminFileMoved { file, .. }
+            | Self::AdminFileDeleted { file, .. }
+            | Self::AdminFileDownloaded { file, .. }
+            | Self::AdminFileUploaded { file, .. } => Some(&**file),
+            _ => None,
+        }
+    }
+
     /// Returns the tracking ID and the sender of the file that the event is about.
     pub fn tracking(&self) -> Option<&Tracking> {
         match self {
             Self::FileOperation(operation) => operation.details.tracking.as_ref(),
             Self::TransferStep { origin, .. } | Self::ResendRequested { origin, .. } => origin.tracking.as_ref(),
-            _ => self.transferred_file()?.origin.tracking.as_ref(),
+            _ => match self.handled_file() {
+                Some(file) => file.tracking.as_ref(),
+                None => self.transferred_file()?.origin.tracking.as_ref(),
+            },
         }
     }
 
@@ -1146,6 +1161,52 @@ events! {
         storage: Name,
         #[serde(serialize_with = "json::truncated")]
         folder: String,
+    },
+    /// An administrator gave a file another name in its folder. `arrived` is set unless that name is temporary, and
+    /// `pending` has the transfers that select it.
+    #[event(490, "admin-file-renamed", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} renamed {file} to {target}")]
+    AdminFileRenamed {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(flatten)]
+        file: Box<HandledFile>,
+    },
+    /// An administrator moved a file to another folder or storage.
+    #[event(491, "admin-file-moved", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} moved {file} to {target_storage}:{target}")]
+    AdminFileMoved {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(flatten)]
+        file: Box<HandledFile>,
+    },
+    /// An administrator deleted a file.
+    #[event(492, "admin-file-deleted", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} deleted {file}")]
+    AdminFileDeleted {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(flatten)]
+        file: Box<HandledFile>,
+    },
+    /// An administrator started to download a file. Recorded before any content is sent.
+    #[event(493, "admin-file-downloaded", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} downloaded {file}")]
+    AdminFileDownloaded {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(flatten)]
+        file: Box<HandledFile>,
+    },
+    /// An administrator uploaded a file. Its `sender` is `administrator:NAME`.
+    #[event(494, "admin-file-uploaded", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} uploaded {file}")]
+    AdminFileUploaded {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(flatten)]
+        file: Box<HandledFile>,
     },
     /// An administrator tested a storage. `write` tells whether the test was to create and remove a file.
     #[event(261, "storage-tested", Info, request.outcome.code())]

@@ -42,7 +42,7 @@ pub use hint::event_name_hint;
 pub use journal::{AuditWarning, Journal, JournalError, JournalFailure, Stage};
 pub use reason::{EventOutcome, ReasonCode};
 pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
-pub use request::{AdminRequest, ChangeStep, Requester};
+pub use request::{AdminRequest, ChangeStep, HandledFile, Requester};
 pub use segments::{Segment, list_segments};
 pub use store::{AppendError, JournalExtent, JournalStore, Reader};
 pub use transfer::{As2Subject, DeadlineProgress, FileOrigin, SourceAction, TransferredFile};

@@ -3,10 +3,12 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use argosy_model::catalog::{Kind, ObjectKey};
+use argosy_model::catalog::{Kind, ObjectKey, StoragePath};
 use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::tracking::{PendingTransfer, Tracking};
 use crate::{EventOutcome, json};
 
 /// Who made a request, and from where.
@@ -35,6 +37,67 @@ pub struct AdminRequest {
     /// The result as far as this node knows: a request that timed out may still have taken effect.
     #[serde(flatten)]
     pub outcome: EventOutcome,
+}
+
+/// A file that an administrator renames, moves, deletes, downloads or uploads. Paths start at the storage's root.
+#[derive(Debug, Clone, Serialize)]
+#[expect(missing_docs, reason = "fields carry the names used in the journal")]
+pub struct HandledFile {
+    pub storage: Name,
+    #[serde(flatten, serialize_with = "json::path")]
+    pub path: VirtualPath,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_storage: Option<Name>,
+    #[serde(flatten, serialize_with = "json::target")]
+    pub target: Option<VirtualPath>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
+    #[serde(flatten)]
+    pub tracking: Option<Tracking>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub arrived: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pending: Vec<PendingTransfer>,
+    /// The tenant that has both paths, unless the administrator is limited to others.
+    #[serde(skip)]
+    pub tenant: Option<Name>,
+}
+
+impl HandledFile {
+    /// Describes a file of which only the location is known.
+    pub fn new(StoragePath { storage, path }: StoragePath) -> Self {
+        Self {
+            storage,
+            path,
+            target_storage: None,
+            target: None,
+            size: None,
+            tracking: None,
+            arrived: false,
+            pending: Vec::new(),
+            tenant: None,
+        }
+    }
+
+    /// Returns the location that the request names. For a rename or a move, that is the earlier one.
+    pub fn location(&self) -> StoragePath {
+        StoragePath::new(&self.storage, &self.path)
+    }
+
+    /// Returns the new location after a rename or a move.
+    pub fn target_location(&self) -> Option<StoragePath> {
+        Some(StoragePath::new(self.target_storage.as_ref()?, self.target.as_ref()?))
+    }
+
+    /// Returns the new location after a rename or a move, and otherwise the only one.
+    pub fn final_location(&self) -> StoragePath {
+        self.target_location().unwrap_or_else(|| self.location())
+    }
+
+    /// Returns where the file is, if the operation has put it there under a name that is not temporary.
+    pub fn arrival(&self) -> Option<StoragePath> {
+        self.arrived.then(|| self.final_location())
+    }
 }
 
 /// One entry of `objects` in a `catalog-changed` event.

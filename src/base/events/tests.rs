@@ -943,6 +943,25 @@ let expires_at = UnixMillis(0);
     ]
 }
 
+#[rustfmt::skip]
+fn admin_file_events() -> Vec<(u32, &'static str, Event)> {
+    let file = || Box::new(HandledFile {
+        target_storage: Some(name()),
+        target: Some(VirtualPath::root()),
+        size: Some(1),
+        tracking: tracking::Tracking::for_administrator(UnixMillis(0), "anna"),
+        arrived: true,
+        ..HandledFile::new(argosy_model::catalog::StoragePath::new(&name(), &VirtualPath::root()))
+    });
+    vec![
+        (490, "admin-file-renamed", Event::AdminFileRenamed { request: request(), file: file() }),
+        (491, "admin-file-moved", Event::AdminFileMoved { request: request(), file: file() }),
+        (492, "admin-file-deleted", Event::AdminFileDeleted { request: request(), file: file() }),
+        (493, "admin-file-downloaded", Event::AdminFileDownloaded { request: request(), file: file() }),
+        (494, "admin-file-uploaded", Event::AdminFileUploaded { request: request(), file: file() }),
+    ]
+}
+
 fn gateway_events() -> Vec<(u32, &'static str, Event)> {
     let enrolled = Event::GatewayEnrolled {
         gateway: name(),
@@ -964,6 +983,7 @@ fn all_events() -> Vec<(u32, &'static str, Event)> {
         approval_events(),
         gateway_events(),
         client_events(),
+        admin_file_events(),
         change_events(),
         handler_events(),
         node_events(),

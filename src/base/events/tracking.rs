@@ -15,13 +15,16 @@ use crate::Event;
 /// afterwards, and a storage has its own clock.
 const MODIFICATION_MARGIN: i64 = 60_000;
 
+/// What precedes the name of an administrator who is the sender of a file.
+const ADMINISTRATOR_PREFIX: &str = "administrator:";
+
 /// What every event about a file says about its identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tracking {
     /// 20 hexadecimal digits. They start with the time, so that the IDs of recent files are close together in the index.
     #[serde(rename = "tracking_id")]
     pub id: String,
-    /// The account that uploaded the file, or `PROVIDER/NAME` for an external user.
+    /// The account that uploaded the file, `PROVIDER/NAME` for an external user, or `administrator:NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sender: Option<String>,
     /// The ID of that account or user, which a later one of the same name does not have.
@@ -37,6 +40,19 @@ impl Tracking {
             sender_id,
             ..Self::derive(now, &random::<8>().ok()?)
         })
+    }
+
+    /// Identifies a new file that the administrator `name` uploads.
+    pub fn for_administrator(now: UnixMillis, name: &str) -> Option<Self> {
+        Self::generate(now, format!("{ADMINISTRATOR_PREFIX}{name}"), None)
+    }
+
+    /// Returns the administrator who has uploaded the file. An account that imitates the name has a `sender_id`.
+    pub fn administrator(&self) -> Option<&str> {
+        if self.sender_id.is_some() {
+            return None;
+        }
+        self.sender.as_deref()?.strip_prefix(ADMINISTRATOR_PREFIX)
     }
 
     /// Identifies a file without a sender, in the same way on every node.
@@ -258,6 +274,9 @@ pub struct TrackedFile {
     pub deliveries: Vec<Delivery>,
     /// Up to 16 of the accounts that have downloaded all of it.
     pub downloads: Vec<Download>,
+    /// The administrator who has last renamed or moved it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renamed_by: Option<String>,
 }
 
 impl TrackedFile {

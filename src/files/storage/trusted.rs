@@ -5,12 +5,14 @@ use argosy_model::path::VirtualPath;
 
 use crate::{FileType, Location, MountedPath, Policy, StorageError};
 
-/// The policy of the server itself. It allows everything within one mount, except replacing a file.
+/// The policy of the server itself. It allows everything within one mount, and replacing a file only on request.
 pub struct TrustedPolicy {
     /// The path of the request.
     pub mounted: MountedPath,
     /// Whether symbolic links may lead to other paths.
     pub follows_links: bool,
+    /// Whether an existing file may be replaced.
+    pub replaces: bool,
 }
 
 impl Policy for TrustedPolicy {
@@ -20,7 +22,7 @@ impl Policy for TrustedPolicy {
 
     fn authorize(&self, operation: Operation, _path: &VirtualPath) -> Result<(), StorageError> {
         match operation {
-            Operation::Overwrite => Err(StorageError::Exists),
+            Operation::Overwrite if !self.replaces => Err(StorageError::Exists),
             _ => Ok(()),
         }
     }

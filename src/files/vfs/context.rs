@@ -451,7 +451,7 @@ pub(super) fn check_new_name(mounted: &MountedPath) -> Result<(), VfsError> {
     check_names(&mounted.storage.spec, mounted.path.file_name().into_iter())
 }
 
-fn check_names<'a>(storage: &Storage, mut names: impl Iterator<Item = &'a [u8]>) -> Result<(), VfsError> {
+pub(super) fn check_names<'a>(storage: &Storage, mut names: impl Iterator<Item = &'a [u8]>) -> Result<(), VfsError> {
     match names.find_map(windows::ambiguity) {
         Some(reason) if !storage.allow_unsafe_names => Err(VfsError::InvalidName(Message::hinted(
             format!("the name {reason}, which is unsafe on Windows"),

@@ -12,7 +12,8 @@
 //! - An existing file that cannot be changed in place is edited in a copy, which a sync or the commit publishes.
 //! - The VFS makes no system calls. Each operation is one call to the [backend](argosy_storage::Backend) of a storage,
 //!   which asks back for the permissions that depend on what it finds.
-//! - The node's own jobs use a [`SystemCaller`] instead of a session, and transfers an [`Endpoint`].
+//! - The node's own jobs use a [`SystemCaller`] instead of a session, transfers an [`Endpoint`], and administrators
+//!   [`AdminFiles`].
 
 mod context;
 mod edit;
@@ -73,6 +74,7 @@ use storages::backends::Backends;
 pub use storages::backends::{ObjectContextSource, RemoteBackendFactory};
 use storages::health::{Health, HealthMonitor};
 pub use system::SystemCaller;
+pub use system::administrator::{AdminFiles, FileUpload};
 pub use system::endpoint::Endpoint;
 use tokio::sync::Semaphore;
 use upload::allowance::Purpose;

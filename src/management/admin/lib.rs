@@ -36,6 +36,7 @@ use argosy_net::tls::SharedSecret;
 use argosy_node::NodeHandle;
 use argosy_node::supervisor::WorkerStatus;
 use argosy_session::Registry;
+use argosy_vfs::AdminFiles;
 use futures_util::future::BoxFuture;
 
 use self::metrics_cache::MetricsCache;
@@ -80,6 +81,8 @@ pub struct AdminApiDeps {
     pub as2_tester: As2Tester,
     /// The files of accounts and storages. Only tests have none.
     pub files: Option<Arc<dyn AccountFiles>>,
+    /// The operations on single files. Only tests have none.
+    pub admin_files: Option<AdminFiles>,
     /// The node's authenticator.
     pub authenticator: argosy_auth::Authenticator,
     /// The cluster's key, which seals sessions.
@@ -100,6 +103,7 @@ pub struct AdminApi {
     pub(crate) storage_tester: StorageTester,
     pub(crate) as2_tester: As2Tester,
     pub(crate) files: Option<Arc<dyn AccountFiles>>,
+    pub(crate) admin_files: Option<AdminFiles>,
     pub(crate) authenticator: argosy_auth::Authenticator,
     secret: SharedSecret,
     pub(crate) health: NodeHealth,
@@ -127,6 +131,7 @@ impl AdminApi {
             storage_tester: deps.storage_tester,
             as2_tester: deps.as2_tester,
             files: deps.files,
+            admin_files: deps.admin_files,
             authenticator: deps.authenticator,
             secret: deps.secret,
             health: deps.health,

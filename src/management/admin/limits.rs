@@ -19,6 +19,12 @@ pub const BODY_DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 pub const BODY_DEADLINE: Duration = Duration::from_secs(30);
 /// Time limit for a whole request. Covers the body, the longest proposal and the longest `wait`.
 pub const REQUEST_DEADLINE: Duration = Duration::from_secs(120);
+/// Time limit for the content of a file that an administrator downloads or uploads.
+pub const CONTENT_DEADLINE: Duration = Duration::from_secs(3600);
+/// Time for which that content may make no progress.
+pub const CONTENT_IDLE_DEADLINE: Duration = Duration::from_secs(60);
+/// Maximum size of such an upload, in bytes.
+pub const MAX_CONTENT_BYTES: u64 = 1 << 40;
 /// Time limit for a proposal, after which its outcome is reported as unknown.
 pub const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 /// Time limit for confirming a linearizable read.

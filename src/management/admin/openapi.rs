@@ -124,6 +124,10 @@ fn with_part(doc: OperationDoc, method: &str, kind: Option<Kind>, part: &Part) -
         }
         (Place::Body, Some(kind)) => doc.body(body_of(kind, "Put")),
         (Place::Body, None) => doc.body(request_schema(&part.schema)),
+        (Place::Content, _) => {
+            let schema = json!({ "type": "string", "format": "binary" });
+            doc.body_as(&["application/octet-stream"], schema, false)
+        }
         (Place::OptionalBody, _) => doc.optional_body(request_schema(&part.schema)),
         (Place::Query, Some(kind)) if part.name == "filters" => {
             dto::filters(kind).into_iter().fold(doc, |doc, (name, value_type)| {

@@ -106,6 +106,7 @@ impl TestNode {
         let api = AdminApi::new(AdminApiDeps {
             scanners: Scanners::new(ScriptPolicy::default(), &Metrics::default()),
             files,
+            admin_files: None,
             as2_tester: Arc::new(|_| Box::pin(async { Default::default() })),
             storage_tester: Arc::new(|_, _| Box::pin(async { Default::default() })),
             node: node.clone(),

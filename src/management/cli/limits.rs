@@ -8,6 +8,8 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub const FAILOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a response. Exceeds the longest wait that a request can specify.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(130);
+/// Timeout for an upload and its response. Exceeds the time that a node allows.
+pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600 + 130);
 /// How long a change with an unknown outcome is retried with the same request ID.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay between two rounds of retries.

@@ -44,6 +44,17 @@ impl Context {
     /// # Errors
     /// Returns the API's problem if the status is 400 or higher, or if the change waits for approval.
     pub async fn send(&self, request: &Request) -> Result<Response> {
+        self.send_content(request, Body::empty()).await
+    }
+
+    /// Calls an operation whose body is `content`.
+    pub async fn upload<O: Operation>(&self, operation: O, content: Body) -> Result<O::Response> {
+        let response = self.send_content(&operation.to_request(), content).await?;
+        O::decode_response(&read_body(response).await?).map_err(Error::internal)
+    }
+
+    /// Like [`Self::send`], with `content` as the body of a request that has no JSON.
+    async fn send_content(&self, request: &Request, content: Body) -> Result<Response> {
         let mut builder = http::Request::builder().method(request.method).uri(&request.target);
         if let Some(token) = &self.token {
             builder = builder.header(header::AUTHORIZATION, format!("Bearer {token}"));
@@ -59,7 +70,7 @@ impl Context {
             Some(body) => builder
                 .header(header::CONTENT_TYPE, "application/json")
                 .body(body.to_string().into()),
-            None => builder.body(Body::empty()),
+            None => builder.body(content),
         };
         let mut request = request.map_err(Error::invalid)?;
 

@@ -27,6 +27,8 @@ pub struct Context {
     pub has_tenants: bool,
     /// Whether changes need approval.
     pub has_approval: bool,
+    /// Whether the administrator has the permission `file_content`.
+    pub has_file_content: bool,
     /// The number of changes that wait for approval, up to a limit. It is 0 for the requests of scripts.
     pub waiting_approvals: usize,
     /// The name of the node that serves the request.
@@ -54,6 +56,7 @@ impl Context {
             rights: AdminRole::Viewer.into(),
             has_tenants: false,
             has_approval: false,
+            has_file_content: false,
             waiting_approvals: 0,
             node: String::new(),
             quorum: true,
@@ -75,6 +78,11 @@ impl Context {
     /// Returns whether to offer the changes that need the operator role.
     pub fn can_operate(&self) -> bool {
         self.quorum && self.rights.role >= AdminRole::Operator
+    }
+
+    /// Returns whether to offer downloads and uploads of files.
+    pub fn can_handle_content(&self) -> bool {
+        self.quorum && self.has_file_content && !self.has_approval
     }
 
     /// Returns whether to offer the changes that need the owner role.

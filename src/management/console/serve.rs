@@ -117,6 +117,7 @@ async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: P
         };
         ctx.has_tenants = caller.has_tenants;
         ctx.has_approval = caller.has_approval;
+        ctx.has_file_content = caller.file_content;
         ctx.actor = caller.actor;
         ctx.node = caller.node;
         ctx.quorum = caller.quorum;
@@ -131,23 +132,21 @@ async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: P
         Some(party) if !is_read && !is_public => Some(admit_form(forms, party.for_role(ctx.rights.role)).await?),
         _ => None,
     };
-    if !is_read {
-        ctx.form = read_form(
-            body,
-            if is_public {
-                MAX_PUBLIC_FORM_BYTES
-            } else {
-                MAX_FORM_BYTES
-            },
-        )
-        .await?;
+    let mut content = Body::empty();
+    if path == pages::folders::UPLOAD {
+        // The API limits the content of a file.
+        content = body;
+    } else if !is_read {
+        let max_bytes = if is_public {
+            MAX_PUBLIC_FORM_BYTES
+        } else {
+            MAX_FORM_BYTES
+        };
+        ctx.form = read_form(body, max_bytes).await?;
     }
 
     parts.extensions.insert(ctx.clone());
-    Ok(pages
-        .oneshot(Request::from_parts(parts, Body::empty()))
-        .await
-        .into_response())
+    Ok(pages.oneshot(Request::from_parts(parts, content)).await.into_response())
 }
 
 /// Waits until `party` may have one more form in memory.

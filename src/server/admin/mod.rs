@@ -73,6 +73,7 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
         handlers: Some(cx.handlers.clone()),
         scanners: cx.scanners.clone(),
         files: Some(Arc::new(account_files::VfsFiles(cx.vfs.clone(), cx.keyring.clone()))),
+        admin_files: Some(cx.vfs.admin_files()),
         storage_tester: Arc::new(move |storage, options| {
             let node = node.clone();
             let running = test_storage(Arc::clone(&storage), options);

@@ -1,7 +1,7 @@
 //! The copies of a file that an event creates and removes.
 
 use argosy_events::tracking::{FileCopy, LocationRole, Placement, Tracking};
-use argosy_events::{ArrivalRoute, Event, EventOutcome, FileOperation, FileVerb, SourceAction};
+use argosy_events::{ArrivalRoute, Event, EventOutcome, FileOperation, FileVerb, Outcome, SourceAction};
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
 use serde::{Deserialize, Serialize};
@@ -55,6 +55,24 @@ impl Effect {
             FileVerb::Renamed if details.after_download => Some(moved(LocationRole::Archived)),
             FileVerb::Renamed | FileVerb::Moved | FileVerb::Deleted => Some(moved(LocationRole::Uploaded)),
             _ => None,
+        }
+    }
+
+    fn of_administrator(event: &Event) -> Option<Self> {
+        let file = event.handled_file()?;
+        let size = file.size?;
+        let role = LocationRole::Uploaded;
+
+        match event {
+            _ if event.outcome() != Outcome::Success => None,
+            Event::AdminFileDownloaded { .. } => None,
+            Event::AdminFileUploaded { .. } => Some(Self::creation(Some(file.location()), role, size)),
+            _ => Some(Self {
+                removed: Some(file.location()),
+                created: file.target_location(),
+                role,
+                size,
+            }),
         }
     }
 
@@ -133,7 +151,7 @@ pub(super) fn movements(event: &Event, time: UnixMillis) -> Vec<Movement> {
 
     let effect = match event {
         Event::FileOperation(operation) => Effect::of_session(operation),
-        _ => Effect::of_transfer(event),
+        _ => Effect::of_transfer(event).or_else(|| Effect::of_administrator(event)),
     };
 
     let Some((tracking, effect)) = event.tracking().zip(effect) else {

@@ -115,6 +115,11 @@ impl Arrival {
             });
         }
 
+        if let Some(file) = event.handled_file() {
+            let location = file.arrival()?;
+            return Some(new(&location.path, Some(&location.storage), file.size?));
+        }
+
         let file = event.transferred_file()?;
         let is_implied = !matches!(event, Event::FileFound { .. });
         if is_implied && file.destinations.is_empty() {
@@ -157,6 +162,10 @@ impl TenantEntry {
             })
         };
 
+        if let Some(file) = event.handled_file() {
+            return new(&file.path, Some(&file.storage), file.size);
+        }
+
         match event {
             Event::FileOperation(operation) => new(
                 &operation.path,
@@ -182,8 +191,11 @@ impl TenantEntry {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct FileRow {
     pub arrival: Option<Arrival>,
-    /// The last name that the sender gave it, and the tenant of that event.
+    /// The last name that the sender or an administrator gave it, and the tenant of that event.
     renamed: Option<(Stamp, String, Option<ObjectId>)>,
+    /// The last administrator who has renamed or moved it, and the tenant of that event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    renamed_by: Option<(Stamp, String, Option<ObjectId>)>,
     sha256: Option<(Stamp, String)>,
     /// The downloads, each with the tenant of its event.
     downloads: Vec<(Download, Option<ObjectId>)>,
@@ -297,6 +309,13 @@ impl FileRow {
             keep_min(&mut self.sha256, (stamp, hash));
         }
 
+        if let Event::AdminFileRenamed { request, file } | Event::AdminFileMoved { request, file } = &recorded.event
+            && request.outcome == EventOutcome::Success
+        {
+            keep_max(&mut self.renamed, (stamp, name_of(&file.final_location().path), tenant));
+            keep_max(&mut self.renamed_by, (stamp, request.requester.actor.clone(), tenant));
+        }
+
         let Event::FileOperation(operation) = &recorded.event else {
             return;
         };
@@ -408,6 +427,10 @@ impl FileRow {
         };
 
         let renamed = self.renamed.as_ref().filter(|(_, _, tenant)| viewer.covers(*tenant));
+        let renamed_by = match viewer {
+            Viewer::Sender(_) => None,
+            _ => self.renamed_by.as_ref().filter(|(_, _, tenant)| viewer.covers(*tenant)),
+        };
         let entries = self.entries.iter().filter(|entry| viewer.covers(Some(entry.tenant_id)));
         let sha256 = if viewer.covers(arrival.tenant) {
             self.sha256.clone()
@@ -434,6 +457,7 @@ impl FileRow {
             copies,
             deliveries,
             downloads,
+            renamed_by: renamed_by.map(|(_, name, _)| name.clone()),
         }))
     }
 }

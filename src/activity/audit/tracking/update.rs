@@ -73,6 +73,7 @@ impl<'a> Update<'a> {
         // Whatever the clocks of two nodes say, a file is removed only after its upload.
         let order = match event {
             Event::FileOperation(upload) if upload.is_published_upload() && !upload.details.copied => Stamp::default(),
+            Event::AdminFileUploaded { .. } => Stamp::default(),
             _ => stamp,
         };
         for movement in movements(event, stamp.time()) {
@@ -150,6 +151,8 @@ impl<'a> Update<'a> {
         if let Some(file) = event.transferred_file() {
             let source = file.target_location().unwrap_or_else(|| file.location());
             add(&file.pending, source, file.size)
+        } else if let Some(file) = event.handled_file() {
+            add(&file.pending, file.final_location(), file.size.unwrap_or_default())
         } else if let Event::FileOperation(operation) = event
             && let Some(source) = operation.target_location().or_else(|| operation.location())
         {

@@ -112,6 +112,9 @@ fn announced_locations(event: &Event) -> Option<[Option<StoragePath>; 2]> {
             Some([Some(file.location()), file.target_location()])
         }
         Event::As2Received { .. } => Some([None, None]),
-        _ => None,
+        _ => {
+            let file = event.handled_file()?;
+            file.arrived.then(|| [Some(file.location()), file.target_location()])
+        }
     }
 }

@@ -36,7 +36,7 @@ operations! {
     /// List a folder of a storage.
     ///
     /// A restricted storage requires the owner role.
-    ListFolder: GET "/api/v1/storages/{name}/entries", Operator + Tenants {
+    ListFolder: GET "/api/v1/storages/{name}/entries", Auditor + Tenants {
         Path name: Name,
         Query query: FolderQuery,
     } -> FolderListing;

@@ -93,6 +93,9 @@ pub struct CallerSummary {
     /// Whether changes need approval.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_approval: bool,
+    /// Whether the caller has the permission `file_content`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub file_content: bool,
     /// `session`, `token` or `socket`.
     pub credential: String,
     /// When the session or token expires.

@@ -25,6 +25,7 @@ pub mod rotation;
 pub mod schedules;
 pub mod status;
 pub mod storage_files;
+pub mod stored_files;
 pub mod support;
 pub mod transfers;
 pub mod usage;
@@ -55,6 +56,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         status::DECLARATIONS,
         support::DECLARATIONS,
         storage_files::DECLARATIONS,
+        stored_files::DECLARATIONS,
         transfers::DECLARATIONS,
         usage::DECLARATIONS,
     ];

@@ -74,6 +74,7 @@ fn only_revokes(old: Option<&Spec>, new: Option<&Spec>, at: UnixMillis) -> bool 
         (Some(Spec::Administrator(old)), Some(Spec::Administrator(new))) => {
             *new == Administrator {
                 enabled: old.enabled && new.enabled,
+                file_content: old.file_content && new.file_content,
                 password: new.password.as_ref().and(old.password.clone()),
                 ..old.clone()
             }

@@ -22,11 +22,7 @@ pub(super) fn check(before: &View, next: &View, affected: &BTreeSet<ObjectKey>) 
     }
 
     let view = Arc::new(next.clone());
-    let mut routes = Routes {
-        view: &view,
-        group_ends: BTreeMap::new(),
-        found: BTreeMap::new(),
-    };
+    let mut routes = Routes::new(&view);
 
     let mut keys = affected.clone();
     for key in affected {
@@ -52,6 +48,28 @@ pub(crate) fn may_share(view: &View, left: &Name, right: &Name) -> bool {
         partner.is_some_and(|partner| partner.spec.shares_files_with.allows(|listed| listed == other))
     };
     left == right || names(left, right) || names(right, left)
+}
+
+/// Returns whether a file of the partners `owners` may be moved between two folders. A file without one may have come
+/// from any partner whose files can get to `from`.
+pub(super) fn may_move(view: &Arc<View>, mut owners: BTreeSet<Name>, from: StoragePath, to: StoragePath) -> bool {
+    let mut routes = Routes::new(view);
+    let mut partners = |side, folder| {
+        let folder = FolderUse {
+            role: Role::Mount,
+            folder,
+            is_recursive: false,
+        };
+        routes.partners(side, folder)
+    };
+
+    if owners.is_empty() {
+        owners.extend(partners(Side::Senders, from).keys().cloned());
+    }
+
+    let recipients = partners(Side::Recipients, to);
+    let may_receive = |recipient: &Name| owners.iter().all(|owner| may_share(view, owner, recipient));
+    recipients.keys().all(may_receive)
 }
 
 /// Returns the objects whose routes a change to `key` can make invalid.
@@ -126,7 +144,15 @@ struct Routes<'a> {
     found: BTreeMap<(Side, FolderUse), Rc<Partners>>,
 }
 
-impl Routes<'_> {
+impl<'a> Routes<'a> {
+    fn new(view: &'a Arc<View>) -> Self {
+        Self {
+            view,
+            group_ends: BTreeMap::new(),
+            found: BTreeMap::new(),
+        }
+    }
+
     fn ends(&mut self, key: &ObjectKey) -> Rc<[End]> {
         let view = self.view;
         let owned = |partner: &Name, folder: FolderUse| End {

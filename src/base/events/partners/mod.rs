@@ -235,6 +235,16 @@ impl Attribution {
         if let Some(file) = event.transferred_file() {
             self.add_route(event, file, view);
         }
+        if let Some(file) = event.handled_file() {
+            let sender = of_sender(view, event);
+            let host = view.partner_at(&file.location());
+            self.assign(sender.or(host));
+
+            self.relate(sender, PartnerRole::Sender);
+            self.relate(host, PartnerRole::Other);
+            self.relate(view.partner_at(&file.final_location()), PartnerRole::Other);
+            self.add_pending(&file.pending, view);
+        }
 
         match event {
             Event::FileOperation(operation) if operation.verb == FileVerb::Arrived => {

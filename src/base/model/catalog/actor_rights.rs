@@ -1,6 +1,6 @@
 //! The rights of the actor that makes a change.
 
-use super::{Actor, AdminRole, Denial, Kind, ObjectKey, Rights, View};
+use super::{Actor, AdminRole, AdminUser, Denial, Kind, ObjectKey, Rights, View};
 use crate::clock::UnixMillis;
 
 /// Returns the rights that `actor` has in `view` at the time `at`.
@@ -38,4 +38,24 @@ pub fn actor_rights(view: &View, actor: &Actor, at: UnixMillis) -> Result<Rights
         Some(stored) if stored.expires_at.is_some_and(|expiry| expiry <= at) => Err(Denial::TokenExpired { token }),
         Some(stored) => Ok(administrator.spec.rights().limited_to(&stored.tenants)),
     }
+}
+
+/// Returns whether `actor` may read and add the content of files. It says nothing about the validity of the credential.
+///
+/// Root on a node has the keys of every storage anyway. The user of an identity provider never may, because whoever
+/// manages the provider could then grant it.
+pub fn has_file_content(view: &View, actor: &Actor) -> bool {
+    let name = match actor {
+        Actor::Root { .. } => return true,
+        Actor::Account { .. } => return false,
+        Actor::Administrator { name, .. } => name,
+        Actor::Session(session) => match &session.user {
+            AdminUser::Local { name, .. } => name,
+            AdminUser::Link { issuer, .. } => return has_file_content(view, issuer),
+            AdminUser::External(_) => return false,
+        },
+    };
+
+    let administrator = view.administrators.get(name);
+    administrator.is_some_and(|administrator| administrator.spec.file_content)
 }

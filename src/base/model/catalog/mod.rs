@@ -36,7 +36,7 @@ mod unused;
 pub mod view;
 
 pub use account_store::Accounts;
-pub use actor_rights::actor_rights;
+pub use actor_rights::{actor_rights, has_file_content};
 pub use admin_session::{AdminSession, AdminUser};
 pub use as2::*;
 pub use budget::{Budget, TenantSizes, pattern_bytes};

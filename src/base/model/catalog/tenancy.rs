@@ -122,9 +122,16 @@ impl View {
 
     /// Returns whether `location` is in a folder or on a storage of one of the tenants in this view.
     pub fn is_in_tenant(&self, location: &StoragePath) -> bool {
-        self.tenant_of(&ObjectKey::new(Kind::Storage, &location.storage))
-            .is_some()
-            || self.tenants.values().any(|tenant| tenant.spec.contains(location))
+        self.tenant_at(location).is_some()
+    }
+
+    /// Returns the tenant in whose folder or on whose storage `location` is.
+    pub fn tenant_at(&self, location: &StoragePath) -> Option<Name> {
+        let of_storage = self.tenant_of(&ObjectKey::new(Kind::Storage, &location.storage));
+        of_storage.or_else(|| {
+            let tenant = self.tenants.values().find(|tenant| tenant.spec.contains(location))?;
+            Some(tenant.name.clone())
+        })
     }
 
     /// Returns what the administrators of `tenants` see: the objects of these tenants, and those that they may use.

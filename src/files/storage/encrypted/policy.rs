@@ -116,6 +116,7 @@ pub(super) fn marker_request(storage: &Arc<Object<Storage>>, id: KeyId) -> Resul
         policy: Arc::new(TrustedPolicy {
             mounted: mounted.clone(),
             follows_links: false,
+            replaces: false,
         }),
     };
     Ok(Request { mounted, caller })

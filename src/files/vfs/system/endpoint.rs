@@ -166,7 +166,7 @@ impl Endpoint {
             .await
     }
 
-    async fn create_in_folder<T, F: Future<Output = Result<T, VfsError>>>(
+    pub(super) async fn create_in_folder<T, F: Future<Output = Result<T, VfsError>>>(
         &self,
         target: &VirtualPath,
         create: impl Fn() -> F,

@@ -2,6 +2,7 @@
 //!
 //! Symbolic links are never followed, because an account may have created them.
 
+pub(super) mod administrator;
 pub(super) mod endpoint;
 
 use std::sync::Arc;
@@ -46,6 +47,7 @@ impl OpContext {
         request.caller.policy = Arc::new(TrustedPolicy {
             mounted: mounted.clone(),
             follows_links: true,
+            replaces: false,
         });
         backend.open_for_reading(&request).await
     }
@@ -110,6 +112,7 @@ impl SystemCaller {
         let policy = Arc::new(TrustedPolicy {
             mounted: mounted.clone(),
             follows_links: false,
+            replaces: false,
         });
         let caller = Caller {
             owner: OWNER.into(),

@@ -212,6 +212,18 @@ impl OpContext {
     }
 }
 
+/// Reads an upload of `size` bytes that has been sealed.
+pub(crate) fn sealed_content(file: &dyn WritableFile, size: u64) -> BoxStream<'_, Result<Bytes, VfsError>> {
+    let read = move |offset: u64| async move {
+        let length = CHUNK_BYTES.min(size - offset) as usize;
+        match file.read_bulk(offset, length).await? {
+            chunk if chunk.len() == length => Ok(Bytes::from(chunk)),
+            _ => Err(VfsError::Io("the upload is shorter than its size".into())),
+        }
+    };
+    stream::iter((0..size).step_by(CHUNK_BYTES as usize)).then(read).boxed()
+}
+
 struct SealedUpload<'a> {
     context: &'a OpContext,
     file: &'a dyn WritableFile,
@@ -376,16 +388,7 @@ impl SealedUpload<'_> {
     }
 
     fn content(&self) -> BoxStream<'_, Result<Bytes, VfsError>> {
-        let read = move |offset: u64| async move {
-            let length = CHUNK_BYTES.min(self.size - offset) as usize;
-            match self.file.read_bulk(offset, length).await? {
-                chunk if chunk.len() == length => Ok(Bytes::from(chunk)),
-                _ => Err(VfsError::Io("the upload is shorter than its size".into())),
-            }
-        };
-        stream::iter((0..self.size).step_by(CHUNK_BYTES as usize))
-            .then(read)
-            .boxed()
+        sealed_content(self.file, self.size)
     }
 
     fn event(&self, verb: FileVerb, scanner: &Name, outcome: EventOutcome) -> FileOperation {

@@ -248,6 +248,7 @@ mod tests {
 
     fn administrator(enabled: bool, role: AdminRole, password: Option<&str>) -> Spec {
         Spec::Administrator(Administrator {
+            file_content: false,
             email: None,
             tenants: AllowList::Any,
             enabled,

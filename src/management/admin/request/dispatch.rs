@@ -8,6 +8,7 @@ use argosy_api::operation::{Declaration, Place, Requirement};
 use argosy_api::{Operation, Problem, ProblemCode};
 use argosy_model::catalog::{Kind, TenantIds, View};
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderValue, header};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::extract;
@@ -37,6 +39,8 @@ pub struct Call<C = Caller> {
     pub head: Parts,
     /// The body as it was sent.
     pub body: Bytes,
+    /// The unread body of an operation that [has content](Declaration::has_content).
+    content: Mutex<Body>,
     requirement: Requirement,
     declaration: &'static Declaration,
     /// The kind in the path.
@@ -60,6 +64,11 @@ impl Call {
     /// Returns the IDs of the tenants to which the caller is limited, for reading events and what follows from them.
     pub fn tenant_ids(&self) -> Option<TenantIds> {
         Some(self.node.view().tenant_ids(self.caller.tenants()?))
+    }
+
+    /// Takes the body of an operation that [has content](Declaration::has_content).
+    pub fn take_content(&self) -> Body {
+        std::mem::take(&mut *self.content.lock())
     }
 
     /// Confirms the role that the operation declares; see [`Caller::confirm_role`].
@@ -118,6 +127,7 @@ impl Call<()> {
             caller: caller.ok_or_else(|| Problem::internal("the request has no caller"))?,
             head: self.head,
             body: self.body,
+            content: self.content,
             requirement: self.requirement,
             declaration: self.declaration,
             kind: self.kind,
@@ -219,7 +229,7 @@ impl Route {
     }
 
     async fn serve(&self, api: Arc<AdminApi>, kind: Option<Kind>, request: Request) -> Result<Response, Problem> {
-        let (mut head, body) = request.into_parts();
+        let (mut head, mut body) = request.into_parts();
         if let Some(caller) = head.extensions.get_mut::<Caller>() {
             tenants::check_operation(caller, self.declaration, kind)?;
             options::read_approval(&head.headers, caller)?;
@@ -235,6 +245,11 @@ impl Route {
             }
         }
 
+        let content = if self.declaration.has_content() {
+            std::mem::take(&mut body)
+        } else {
+            Body::empty()
+        };
         let (parts, body) = extract::parts(self.declaration, kind, &mut head, body).await?;
 
         if let Some(caller) = head.extensions.get::<Caller>() {
@@ -258,6 +273,7 @@ impl Route {
             caller: (),
             head,
             body,
+            content: Mutex::new(content),
             requirement: (self.declaration.requirement)(kind),
             declaration: self.declaration,
             kind,

@@ -43,6 +43,7 @@ pub(super) async fn parts(
             Place::Headers => properties(schema)
                 .filter_map(|(name, _)| Some((name, head.headers.get(name)?.to_str().unwrap_or_default())))
                 .collect(),
+            Place::Content => Value::Null,
             Place::Body | Place::OptionalBody => {
                 check_media_type(head)?;
                 let limit = schema["x-max-bytes"]

@@ -7,7 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_api::operation::Requirement;
-use argosy_api::{Problem, ProblemCode};
+use argosy_api::stored_files::UploadFile;
+use argosy_api::{Operation, Problem, ProblemCode};
 use argosy_crypto::TOKEN_PREFIX;
 use argosy_events::party::{self, Party};
 use argosy_events::{AdminRequest, Allowance, Event, EventOutcome, ReasonCode, Requester};
@@ -361,10 +362,17 @@ fn authorize(
 }
 
 async fn run_with_deadline(request: Request, next: Next) -> Response {
-    match tokio::time::timeout(limits::REQUEST_DEADLINE, next.run(request)).await {
+    let path = request.extensions().get::<MatchedPath>();
+    let deadline = if path.is_some_and(|path| path.as_str() == UploadFile::declaration().path) {
+        limits::CONTENT_DEADLINE + limits::REQUEST_DEADLINE
+    } else {
+        limits::REQUEST_DEADLINE
+    };
+
+    match tokio::time::timeout(deadline, next.run(request)).await {
         Ok(response) => response,
         Err(_) => {
-            let detail = format!("the request timed out after {} s", limits::REQUEST_DEADLINE.as_secs());
+            let detail = format!("the request timed out after {} s", deadline.as_secs());
             problem::to_response(Problem::new(ProblemCode::OutcomeUnknown, detail))
         }
     }

@@ -240,6 +240,7 @@ async fn viewer_changes_only_own_password() {
     let actor = Actor::Session(Box::new(session::open(&node.api, token(&old)).await.unwrap()));
     let put = async |name: &str, role| {
         let spec = Administrator {
+            file_content: false,
             email: None,
             tenants: AllowList::Any,
             enabled: true,

@@ -2,7 +2,9 @@
 //!
 //! Failover between endpoints is implemented in the parent module.
 
+use std::fs::File;
 use std::future::Future;
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +12,11 @@ use std::time::Duration;
 use argosy_api::operation::Request;
 use argosy_api::{Problem, ProblemCode};
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use http::{HeaderValue, Response};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -25,6 +28,10 @@ use crate::error::CliError;
 use crate::limits;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
+type RequestBody = UnsyncBoxBody<Bytes, std::io::Error>;
+
+/// Size of each read from a file that is uploaded, in bytes.
+const CHUNK_BYTES: u64 = 256 * 1024;
 
 /// The address of a node's admin API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,6 +114,40 @@ impl Endpoint {
         connect_timeout: Duration,
     ) -> Result<Response<Incoming>, RequestError> {
         let http_request = self.build_request(remote, request).map_err(RequestError::NotSent)?;
+        self.send_and_check(remote, http_request, connect_timeout).await
+    }
+
+    /// Sends `request` with `size` bytes of `file` as its body, and reads the complete response.
+    pub async fn upload(
+        &self,
+        remote: Option<&RemoteConfig>,
+        request: &Request,
+        file: Arc<File>,
+        size: u64,
+    ) -> Result<Reply<Bytes>, RequestError> {
+        let mut http_request = self.build_request(remote, request).map_err(RequestError::NotSent)?;
+        *http_request.body_mut() = file_body(file, size);
+        let headers = http_request.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+        headers.insert(CONTENT_LENGTH, size.into());
+
+        let exchange = async {
+            let response = self
+                .send_and_check(remote, http_request, limits::CONNECT_TIMEOUT)
+                .await?;
+            read_json(response).await.map_err(|error| self.no_response_error(error))
+        };
+        let result = tokio::time::timeout(limits::UPLOAD_TIMEOUT, exchange).await;
+        result.map_err(|elapsed| self.no_response_error(elapsed.into()))?
+    }
+
+    /// Sends a request, and turns a response that reports a problem into an error.
+    async fn send_and_check(
+        &self,
+        remote: Option<&RemoteConfig>,
+        http_request: http::Request<RequestBody>,
+        connect_timeout: Duration,
+    ) -> Result<Response<Incoming>, RequestError> {
         let response = self.connect_and_send(remote, http_request, connect_timeout).await?;
         let status = response.status().as_u16();
         if status < 400 && status != ProblemCode::ApprovalPending.status() {
@@ -122,7 +163,7 @@ impl Endpoint {
     async fn connect_and_send(
         &self,
         remote: Option<&RemoteConfig>,
-        http_request: http::Request<Full<Bytes>>,
+        http_request: http::Request<RequestBody>,
         connect_timeout: Duration,
     ) -> Result<Response<Incoming>, RequestError> {
         match self {
@@ -155,7 +196,7 @@ impl Endpoint {
     async fn exchange<S>(
         &self,
         stream: S,
-        http_request: http::Request<Full<Bytes>>,
+        http_request: http::Request<RequestBody>,
     ) -> Result<Response<Incoming>, RequestError>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -173,7 +214,7 @@ impl Endpoint {
         &self,
         remote: Option<&RemoteConfig>,
         request: &Request,
-    ) -> Result<http::Request<Full<Bytes>>, CliError> {
+    ) -> Result<http::Request<RequestBody>, CliError> {
         let host = match self {
             Self::Socket(_) => "localhost",
             Self::Server { authority, .. } => authority,
@@ -202,8 +243,9 @@ impl Endpoint {
             http_request = http_request.header(CONTENT_TYPE, "application/json");
         }
 
+        let body = Full::new(body.unwrap_or_default()).map_err(std::io::Error::other);
         http_request
-            .body(Full::new(body.unwrap_or_default()))
+            .body(body.boxed_unsync())
             .map_err(|error| CliError::failed("failed to build the request").with_source(error))
     }
 
@@ -241,6 +283,20 @@ impl std::fmt::Display for Endpoint {
             Self::Server { authority, .. } => f.write_str(authority),
         }
     }
+}
+
+/// Returns a body that reads up to `size` bytes of `file` as they are sent.
+fn file_body(file: Arc<File>, size: u64) -> RequestBody {
+    let mut rest = file.take(size);
+    let frames = std::iter::from_fn(move || {
+        let mut chunk = Vec::new();
+        match rest.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk) {
+            Ok(0) => None,
+            Ok(_) => Some(Ok(Frame::data(Bytes::from(chunk)))),
+            Err(error) => Some(Err(error)),
+        }
+    });
+    UnsyncBoxBody::new(StreamBody::new(futures_util::stream::iter(frames)))
 }
 
 async fn read_json(response: Response<Incoming>) -> Result<Reply<Bytes>, BoxError> {

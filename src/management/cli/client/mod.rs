@@ -13,6 +13,7 @@ mod profile_store;
 pub mod target;
 pub mod trust;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -182,6 +183,38 @@ impl Client {
         }
 
         None
+    }
+
+    /// Performs an operation whose content is `size` bytes of `file`, on the first endpoint that accepts a connection.
+    pub async fn upload<O: Operation>(
+        &self,
+        operation: O,
+        file: std::fs::File,
+        size: u64,
+    ) -> Result<Reply<O::Response>, CliError> {
+        let request = operation.to_request();
+        let file = Arc::new(file);
+
+        let mut attempts = Attempts::default();
+        for endpoint in &self.endpoints {
+            match endpoint
+                .upload(self.remote.as_ref(), &request, file.clone(), size)
+                .await
+            {
+                Ok(Reply { value, json }) => {
+                    let value = O::decode_response(&value).map_err(unexpected_response)?;
+                    return Ok(Reply { value, json });
+                }
+                Err(RequestError::Rejected(error, _)) => return Err(error),
+                Err(RequestError::NotSent(error)) => attempts.errors.push((endpoint.to_string(), error)),
+                Err(RequestError::NoResponse(error)) => {
+                    attempts.maybe_applied = true;
+                    attempts.errors.push((endpoint.to_string(), error));
+                    break;
+                }
+            }
+        }
+        Err(attempts.into_error(None))
     }
 
     /// Returns whether there is a server to fail over to.

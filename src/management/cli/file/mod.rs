@@ -1,6 +1,7 @@
 //! `argosy file ...`: follows files, and acts on them.
 
 mod change;
+mod stored;
 
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, Order, SearchEvents};
 use argosy_api::files::{
@@ -15,6 +16,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::change::ChangeCommand;
+use self::stored::StoredCommand;
 use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
 use crate::output::{self, ColumnOf, Format, describe, format_time, one_line};
@@ -139,6 +141,8 @@ pub enum FileCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+    #[command(flatten)]
+    Stored(StoredCommand),
 }
 
 /// Additional subcommands of `argosy file expected`.
@@ -235,6 +239,7 @@ impl Run for FileCommand {
                 }
             }
             Self::Change(command) => command.run(context).await,
+            Self::Stored(command) => command.run(context).await,
             Self::Receipt { id, partner } => print_receipt(context, id, partner).await,
             Self::Resend {
                 ids,

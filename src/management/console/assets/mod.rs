@@ -19,6 +19,7 @@ const FILES: &[(&str, &str)] = &[
     ("key_files.js", include_str!("key_files.js")),
     ("forms.js", include_str!("forms.js")),
     ("activity.js", include_str!("activity.js")),
+    ("upload.js", include_str!("upload.js")),
     ("console.css", include_str!("console.css")),
     ("icon.svg", include_str!("icon.svg")),
 ];

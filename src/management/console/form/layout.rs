@@ -68,7 +68,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Authority, "tls-client") => "type certificates crls crl_url",
         (Kind::Authority, _) => "type keys",
         (Kind::Settings, _) => "organization public_host time_zone mail",
-        (Kind::Administrator, _) => "role password email enabled",
+        (Kind::Administrator, _) => "role file_content password email enabled",
         (Kind::ApiToken, _) => "administrator expires_at",
         (Kind::Gateway, _) => "address service_address passive_address client_networks weights enabled",
         (Kind::Tenant, _) => "description folders folders.storage folders.path",

@@ -31,6 +31,7 @@ mod support_bundle;
 pub mod approvals;
 mod changes;
 mod credentials;
+pub mod folders;
 mod keys;
 mod partner_export;
 pub mod resources;
@@ -77,6 +78,7 @@ pub fn routes() -> Router {
         approvals::routes(),
         changes::routes(),
         credentials::routes(),
+        folders::routes(),
         keys::routes(),
         partner_export::routes(),
         resources::routes(),

@@ -104,7 +104,7 @@ async fn log_in(ctx: &Context, mut credentials: LoginCredentials, step: Step, ne
 }
 
 /// Returns `next` if it is a page of the console, so that a crafted address cannot lead to another site.
-fn local_target(next: &str) -> &str {
+pub(super) fn local_target(next: &str) -> &str {
     let is_local = next.starts_with("/console/") && next.bytes().all(|byte| byte.is_ascii_graphic());
     if is_local { next } else { "/console" }
 }

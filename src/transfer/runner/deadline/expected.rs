@@ -11,7 +11,7 @@ use std::time::Duration;
 use argosy_audit::tracking::FileTracker;
 use argosy_audit::{AuditIndex, Search};
 use argosy_events::filter::Filter;
-use argosy_events::{ArrivalRoute, Event, EventOutcome, EventType, FileVerb, RecordedEvent};
+use argosy_events::{ArrivalRoute, Event, EventType, FileVerb, HandledFile, Outcome, RecordedEvent};
 use argosy_model::catalog::tables::suspensions::Suspension;
 use argosy_model::catalog::{
     Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, TemporaryNames, Transfer, View, ViewSource,
@@ -48,12 +48,19 @@ const SOURCE_EVENTS: &[EventType] = &[
     EventType::TransferFailed,
 ];
 
-const RENAME_EVENTS: &[EventType] = &[EventType::File(FileVerb::Renamed)];
+const RENAME_EVENTS: &[EventType] = &[
+    EventType::File(FileVerb::Renamed),
+    EventType::AdminFileRenamed,
+    EventType::AdminFileMoved,
+];
 
 /// The events that put a file into a folder.
 const FOLDER_EVENTS: &[EventType] = &[
     EventType::File(FileVerb::Arrived),
     EventType::File(FileVerb::Moved),
+    EventType::AdminFileRenamed,
+    EventType::AdminFileMoved,
+    EventType::AdminFileUploaded,
     EventType::TransferDelivered,
 ];
 
@@ -124,14 +131,16 @@ impl Config {
 
     /// Returns the new path of a file that `event` has renamed at `time`, and how it has counted before.
     fn recounted(&self, event: &Event, time: UnixMillis) -> Option<(VirtualPath, Arrival)> {
-        let Event::FileOperation(operation) = event else {
-            return None;
+        let (from, to) = match event {
+            Event::FileOperation(operation) => operation.location().zip(operation.target_location())?,
+            _ => {
+                let file = event.handled_file()?;
+                Some(file.location()).zip(file.target_location())?
+            }
         };
-        let from = operation.location()?;
-        let to = operation.target_location()?;
 
         let is_temporary = self.temporary_names.contains(from.path.file_name()?);
-        if operation.outcome != EventOutcome::Success || is_temporary || !self.counts(&from, time) {
+        if event.outcome() != Outcome::Success || is_temporary || !self.counts(&from, time) {
             return None;
         }
 
@@ -150,7 +159,7 @@ impl Config {
             Event::FileOperation(operation) if operation.verb == FileVerb::Arrived => operation.location()?,
             Event::FileOperation(operation) if operation.verb == FileVerb::Moved => operation.target_location()?,
             Event::TransferDelivered { file } => file.target_location()?,
-            _ => return None,
+            _ => event.handled_file()?.arrival()?,
         };
         if !self.counts(&location, time) || self.is_left_behind(readers, event, &location.path, time) {
             return None;
@@ -158,8 +167,8 @@ impl Config {
 
         // An upload counts once, however often it is renamed. The outputs of a transfer share their ID.
         let path = match (event, event.tracking_id()) {
-            (Event::FileOperation(_), Some(id)) => VirtualPath::default().join(id.as_bytes()).ok()?,
-            _ => location.path,
+            (Event::TransferDelivered { .. }, _) | (_, None) => location.path,
+            (_, Some(id)) => VirtualPath::default().join(id.as_bytes()).ok()?,
         };
         Some(Arrival { path, time })
     }
@@ -258,10 +267,13 @@ impl WatchedFolder for Arrivals {
 
         let mut count = |RecordedEvent { event, .. }, time| {
             if let Some(mut file) = config.put_into_folder(&readers, &event, time) {
-                if let Event::FileOperation(operation) = &event
-                    && operation.details.via == Some(ArrivalRoute::Rename)
-                    && let Some(upload) = operation.location().and_then(|to| uploads.get(&to.path))
-                {
+                let renamed_to = match &event {
+                    Event::FileOperation(operation) if operation.details.via == Some(ArrivalRoute::Rename) => {
+                        operation.location()
+                    }
+                    _ => event.handled_file().and_then(HandledFile::target_location),
+                };
+                if let Some(upload) = renamed_to.and_then(|to| uploads.get(&to.path)) {
                     file.time = upload.time.min(time);
                 }
                 visit(file);

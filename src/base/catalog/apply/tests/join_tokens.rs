@@ -5,6 +5,7 @@ fn administrator(role: AdminRole, enabled: bool) -> Transaction {
     put(
         "anna",
         Spec::Administrator(Administrator {
+            file_content: false,
             email: None,
             tenants: AllowList::Any,
             enabled,

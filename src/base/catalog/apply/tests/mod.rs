@@ -60,6 +60,7 @@ fn storage() -> Spec {
 
 fn owner() -> Spec {
     Spec::Administrator(Administrator {
+        file_content: false,
         email: None,
         tenants: AllowList::Any,
         enabled: true,
@@ -247,6 +248,7 @@ fn rejects_deletion_of_last_owner() {
 fn change_requires_role_and_valid_credential() {
     let mut fixture = Fixture::new();
     let operator = Administrator {
+        file_content: false,
         email: None,
         tenants: AllowList::Any,
         enabled: true,

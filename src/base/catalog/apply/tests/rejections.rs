@@ -51,6 +51,7 @@ fn ephemeral_change(ops: Vec<EphemeralOp>) -> Transaction {
 fn rejects_unauthorized_actor_with_reason() {
     let administrator = |role, enabled| {
         Spec::Administrator(Administrator {
+            file_content: false,
             email: None,
             tenants: AllowList::Any,
             enabled,

@@ -141,6 +141,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         (
             "root",
             Spec::Administrator(Administrator {
+                file_content: false,
                 email: None,
                 tenants: AllowList::Any,
                 enabled: true,

@@ -23,6 +23,10 @@ pub struct Administrator {
     #[serde(default)]
     #[schemars(length(min = 1, max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
     pub tenants: AllowList<Ref<Tenant>>,
+    /// May download and upload files, and move them beyond one partner's folders. No role includes this.
+    #[serde(default)]
+    #[schemars(extend("x-label" = "May download and upload files"))]
+    pub file_content: bool,
     /// The address that receives mail about change requests.
     #[serde(default)]
     #[schemars(length(max = 254), extend("format" = "email", "x-label" = "E-mail address"))]
@@ -71,6 +75,7 @@ impl Administrator {
             enabled: true,
             role,
             tenants: AllowList::Any,
+            file_content: false,
             email: None,
             password: None,
         }

@@ -8,7 +8,7 @@ use argosy_api::login::{
 use argosy_api::{Problem, ProblemCode};
 use argosy_auth::password_policy;
 use argosy_auth::totp::{TotpError, TotpSecret, TotpUser};
-use argosy_model::catalog::{Actor, AdminSession, AdminUser, Administrator, Transaction};
+use argosy_model::catalog::{Actor, AdminSession, AdminUser, Administrator, Transaction, has_file_content};
 use argosy_net::sealed;
 use argosy_util::error::Message;
 use zeroize::Zeroizing;
@@ -42,6 +42,7 @@ pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerSummary {
         tenants: caller.tenants().map(|tenants| tenants.iter().cloned().collect()),
         has_tenants: !view.tenants.is_empty(),
         has_approval: view.has_approval(),
+        file_content: has_file_content(&view, &caller.actor),
         credential: caller.credential_type().to_owned(),
         expires_at: caller.expires_at(&view),
         must_enroll_totp: caller.must_enroll(&view),

@@ -1,12 +1,13 @@
 //! The contents, encryption and quotas of storages.
 
 mod encryption;
+mod file;
 mod quota;
 pub(super) mod storage;
 
 use crate::request::dispatch::Route;
 
 pub(super) fn routes() -> Vec<Route> {
-    let subjects = [encryption::routes, quota::routes, storage::routes];
+    let subjects = [encryption::routes, file::routes, quota::routes, storage::routes];
     subjects.iter().flat_map(|routes| routes()).collect()
 }

@@ -9,7 +9,7 @@ use argosy_api::partners::{
     PartnerTest, PartnerTestOptions, TestPartner,
 };
 use argosy_api::{decode_field, field};
-use argosy_model::catalog::{As2Settings, Contact, ObjectKey, Partner};
+use argosy_model::catalog::{As2Settings, Contact, ObjectKey, Partner, StorageFolder, StoragePath};
 
 use crate::html::label;
 use crate::navigation::{form_url, object_url};
@@ -120,6 +120,7 @@ struct PartnerPage<'a> {
     notes: String,
     managed_by: Option<String>,
     contacts: Vec<Contact>,
+    folders: Vec<StoragePath>,
     is_enabled: bool,
     sends_as2: bool,
     status: PartnerStatus,
@@ -160,6 +161,7 @@ async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result 
     }
 
     let places = Places::load(ctx).await;
+    let folders: Vec<StorageFolder> = decode_field!(partner.spec, Partner, folders).unwrap_or_default();
     render(&PartnerPage {
         ctx,
         encoded: encode(&name),
@@ -170,6 +172,7 @@ async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result 
         notes: decode_field!(partner.spec, Partner, notes).unwrap_or_default(),
         managed_by: partner.managed_by.clone(),
         contacts: decode_field!(partner.spec, Partner, contacts).unwrap_or_default(),
+        folders: folders.iter().map(StorageFolder::location).collect(),
         is_enabled: status.health != PartnerHealth::Disabled,
         sends_as2: partner.spec[field!(Partner, as2)][field!(As2Settings, url)].is_string(),
         status,

@@ -4,7 +4,7 @@ mod connection_test;
 
 use std::collections::BTreeMap;
 
-use argosy_api::diagnostics::{FolderListing, FolderQuery, GetStorageUsage, ListFolder, StorageUsage};
+use argosy_api::diagnostics::{GetStorageUsage, StorageUsage};
 use argosy_api::encryption::{
     DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions, RestoreKeyOptions,
     RestoreStorageKey, RotateStorageKey,
@@ -13,6 +13,7 @@ use argosy_api::status::{GetStatus, NodeStatus};
 use argosy_model::catalog::tables::migrations::MigrationMode;
 use argosy_model::catalog::{Account, GrantScope, Storage, StoragePath};
 
+use super::folders::Folder;
 use crate::navigation::{form_url, object_url};
 use crate::objects::list_local;
 use crate::prelude::*;
@@ -54,52 +55,6 @@ pub async fn own(ctx: &Context) -> Result<Vec<Typed<Storage>>> {
     Ok(storages)
 }
 
-/// The folder that the query selects with `path` and `q`.
-struct Folder {
-    storage: String,
-    path: String,
-    listing: Result<FolderListing>,
-}
-
-impl Folder {
-    async fn read(ctx: &Context, storage: &str) -> Result<Self> {
-        let path = format!("/{}", ctx.query.get("path").trim_matches('/'));
-        let query = FolderQuery {
-            path: Some(path.clone()),
-            contains: ctx.query.trimmed("q"),
-        };
-        Ok(Self {
-            listing: ctx
-                .call(ListFolder {
-                    name: storage.parse()?,
-                    query,
-                })
-                .await,
-            storage: storage.to_owned(),
-            path,
-        })
-    }
-
-    fn query_for(&self, path: &str) -> String {
-        url("", &[("storage", &self.storage), ("path", path)])
-    }
-
-    fn child_query(&self, name: &str) -> String {
-        self.query_for(&format!("{}/{name}", self.path.trim_end_matches('/')))
-    }
-
-    /// Returns the name and the query of the storage and of each folder down to this one.
-    fn trail(&self) -> Vec<(&str, String)> {
-        let mut trail = vec![(self.storage.as_str(), self.query_for("/"))];
-        let mut path = String::new();
-        for name in self.path.split('/').filter(|name| !name.is_empty()) {
-            path = format!("{path}/{name}");
-            trail.push((name, self.query_for(&path)));
-        }
-        trail
-    }
-}
-
 #[derive(Template)]
 #[template(path = "storages/show.html")]
 struct StoragePage<'a> {
@@ -127,7 +82,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
             .iter()
             .filter_map(|node| node.storages.get(&storage.name))
             .all(|state| state.state != "unreachable");
-    let is_listed = !ctx.is_script() && ctx.rights.role >= AdminRole::Operator && (is_quick || ctx.query.has("path"));
+    let is_listed = !ctx.is_script() && ctx.is_auditor() && is_quick;
     let folder = if is_listed {
         Some(Folder::read(&ctx, &name).await?)
     } else {
