@@ -1066,7 +1066,7 @@ events! {
     },
     /// A quota refused a write to `folder` through this node. `limit` is `size` or `files`, and `max` is its value.
     /// Recorded at most once a minute for each folder.
-    #[event(240, "quota-exceeded", Warning, Limit)]
+    #[event(240, "quota-exceeded", Warning, Quota)]
     #[sentence(Always, "{user} has reached the quota of {storage}:{folder}")]
     QuotaExceeded {
         account: Name,

@@ -37,6 +37,8 @@ reason_codes! {
     Permission = ("permission", Denied, Warning),
     /// A limit on sizes, rates, connections or sessions was reached.
     Limit = ("limit", Denied, Warning),
+    /// A quota is used up.
+    Quota = ("quota", Denied, Warning),
     /// The client's address or the account is banned.
     Banned = ("banned", Denied, Warning),
     /// There were too many failed logins, and no leader was available to create a ban.

@@ -79,6 +79,7 @@ pub use system::endpoint::Endpoint;
 use tokio::sync::Semaphore;
 use upload::allowance::Purpose;
 pub use upload::handover::{ArrivalHook, Departure, FileArrival, Handover};
+pub use upload::open::OPEN_UPLOADS;
 use upload::partial::{Overlap, PartialView};
 pub use upload::resumable::ResumableUpload;
 pub use upload::scan::{ScanRequest, ScanVerdict, Scanner};
@@ -143,6 +144,7 @@ struct Inner {
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
     recent_uploads: upload::handover::RecentUploads,
+    open_uploads: Arc<upload::open::OpenUploads>,
     confirmed_downloads: handle::after_download::ConfirmedDownloads,
     /// Keeps an account from filling the queue of a scanner.
     scan_permits: argosy_session::permits::AccountPermits,
@@ -209,6 +211,7 @@ impl Vfs {
                 background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
                 recent_uploads: Default::default(),
+                open_uploads: Arc::default(),
                 confirmed_downloads: Default::default(),
                 scan_permits: Default::default(),
                 tenant_scan_permits: Default::default(),

@@ -28,7 +28,7 @@ fn reason_code(error: &VfsError) -> ReasonCode {
         | VfsError::Revoked(_) => ReasonCode::Permission,
         VfsError::Limit(_) => ReasonCode::Limit,
         VfsError::Busy(_) => ReasonCode::Busy,
-        VfsError::QuotaExceeded(_) => ReasonCode::Limit,
+        VfsError::QuotaExceeded(_) => ReasonCode::Quota,
         VfsError::Infected { .. } => ReasonCode::Infected,
         VfsError::NotScanned(_) => ReasonCode::NotScanned,
         VfsError::NotFound => ReasonCode::NotFound,

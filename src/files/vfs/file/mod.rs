@@ -24,6 +24,7 @@ use super::handle::authz::CachedPermission;
 use super::handle::limits::OpenSlot;
 use super::limits::{MAX_READ_BYTES, MAX_WRITE_BYTES};
 use super::quota::{FileQuota, Growth, TrackedFile};
+use super::upload::open::OpenUpload;
 use super::upload::partial::Overlap;
 use super::upload::scan::ScanLimit;
 use super::{AttributeChange, PendingDownload, VfsError};
@@ -122,6 +123,7 @@ pub(super) struct OpenFileInner {
     _hold: Option<Arc<()>>,
     _counted: Option<Arc<()>>,
     _tracked: Option<Arc<TrackedFile>>,
+    _listed: Option<OpenUpload>,
     pub(super) io_state: IoState,
     _slot: OpenSlot,
 }
@@ -177,6 +179,7 @@ impl OpenFileInner {
             },
             scan_limit: (info.granted.write()).and_then(|_| ScanLimit::at(context, &info.location.mounted)),
             _tracked: context.track(&file),
+            _listed: (info.granted.write()).and_then(|_| OpenUpload::new(context, &info.location)),
             kind,
             ends_when_published: false,
             is_successor: AtomicBool::new(false),

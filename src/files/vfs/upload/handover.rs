@@ -22,7 +22,7 @@ use super::allowance::Purpose;
 use crate::context::OpContext;
 use crate::events::tracking::stored_at;
 use crate::limits::{MAX_HANDOVER_DELAY, MAX_RECENT_UPLOADS, RECENT_UPLOAD_QUERY_TIMEOUT, RECENT_UPLOAD_TTL};
-use crate::{FileType, Inner, Vfs};
+use crate::{FileType, Inner, OPEN_UPLOADS, Vfs};
 
 /// Asks a node for an account's upload at a location.
 const ROUTE: PeerRoute<(ObjectId, StoragePath), Option<RecentUpload>> = PeerRoute::new("recent-upload");
@@ -232,10 +232,13 @@ impl Inner {
 }
 
 impl Vfs {
-    /// Answers the other nodes' questions about recent uploads.
+    /// Answers the other nodes' questions about recent and open uploads.
     pub fn add_route(&self, router: &mut PeerRouter) {
         router.add(ROUTE, self, |vfs, _, (account, location)| async move {
             Ok(vfs.inner.recent_upload(account, &location))
+        });
+        router.add(OPEN_UPLOADS, self, |vfs, _, accounts| async move {
+            Ok(vfs.inner.open_uploads.list(&accounts))
         });
     }
 
