@@ -74,6 +74,8 @@ pub struct AuditIndex {
     needs_rebuild: AtomicBool,
     /// Set from the start of a postponement until the index has caught up.
     is_postponed: AtomicBool,
+    /// Set once the index has had all events that the journals had at some time.
+    is_built: AtomicBool,
     /// Increases after each change.
     version: AtomicU64,
     /// Makes the writer skip its delay.
@@ -110,6 +112,7 @@ impl AuditIndex {
             positions,
             needs_rebuild: AtomicBool::new(false),
             is_postponed: AtomicBool::new(false),
+            is_built: AtomicBool::new(false),
             version: AtomicU64::new(0),
             urgent: Notify::new(),
             searches: SharedLimit::new(limits::MAX_SEARCHES, limits::MAX_SEARCHES_PER_PARTY),
@@ -175,6 +178,13 @@ impl AuditIndex {
         self.version.load(Ordering::SeqCst)
     }
 
+    /// Returns a number that changes when events have been indexed. A result is current if this was read before the query.
+    pub fn progress(&self) -> u64 {
+        let positions = self.positions.borrow();
+        let positions = positions.iter().flat_map(Positions::values);
+        positions.map(|position| position.sequence).fold(0, u64::wrapping_add)
+    }
+
     /// Does one batch of work, and returns whether there is more.
     async fn update(self: &Arc<Self>) -> Result<bool, IndexError> {
         if self.needs_rebuild.load(Ordering::SeqCst) {
@@ -183,6 +193,7 @@ impl AuditIndex {
             let index = self.clone();
             blocking(move || {
                 let _searches = searches;
+                index.is_built.store(false, Ordering::SeqCst);
                 index.positions.send_replace(None);
                 *index.writer.lock() = None;
                 *index.lookups.blocking_lock() = None;
@@ -203,9 +214,15 @@ impl AuditIndex {
             };
 
             // What has been indexed remains searchable even if nothing can be added.
+            let journals = index.store.journals();
             let result = writer.step(&index.store);
             index.version.fetch_add(1, Ordering::SeqCst);
-            index.positions.send_replace(Some(writer.positions()?));
+
+            let positions = writer.positions()?;
+            if total_lag(&journals, Some(&positions)) == 0 {
+                index.is_built.store(true, Ordering::SeqCst);
+            }
+            index.positions.send_replace(Some(positions));
             result
         })
         .await?
@@ -305,6 +322,28 @@ impl AuditIndex {
         self: &Arc<Self>,
         query: impl FnOnce(&Connection) -> Result<T, IndexError> + Send + 'static,
     ) -> Result<T, SearchError> {
+        if self.is_postponed.load(Ordering::SeqCst) {
+            self.wait_until_indexed().await;
+        }
+        self.read_now(query).await
+    }
+
+    /// Like [`read`](Self::read), for a query that is repeated all the time and must not end a postponement. It is refused
+    /// while the index is being built, which would show the state of an earlier time.
+    pub(crate) async fn read_built<T: Send + 'static>(
+        self: &Arc<Self>,
+        query: impl FnOnce(&Connection) -> Result<T, IndexError> + Send + 'static,
+    ) -> Result<T, SearchError> {
+        if !self.is_built.load(Ordering::SeqCst) {
+            return Err(SearchError::NotReady);
+        }
+        self.read_now(query).await
+    }
+
+    async fn read_now<T: Send + 'static>(
+        self: &Arc<Self>,
+        query: impl FnOnce(&Connection) -> Result<T, IndexError> + Send + 'static,
+    ) -> Result<T, SearchError> {
         let (sender, receiver) = oneshot::channel();
         self.run_query(Box::new(move |db| query(db).map(|value| drop(sender.send(value)))))
             .await?;
@@ -312,10 +351,6 @@ impl AuditIndex {
     }
 
     async fn run_query(self: &Arc<Self>, query: Query) -> Result<(), SearchError> {
-        if self.is_postponed.load(Ordering::SeqCst) {
-            self.wait_until_indexed().await;
-        }
-
         let Ok(permit) = timeout(limits::QUEUE_TIMEOUT, self.searches.acquire()).await else {
             return Err(SearchError::Busy(self.searches.available_to_caller()));
         };

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use argosy_events::{Attribution, Event, EventOutcome, Record, RecordedEvent, SHARE_LINK_METHOD};
+use argosy_events::partners::PartnerRole;
+use argosy_events::{Attribution, Event, EventOutcome, FileVerb, Record, RecordedEvent, SHARE_LINK_METHOD};
 use argosy_model::catalog::{Kind, ObjectId, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_util::address::client_network;
 use rusqlite::{Connection, params};
 
 use super::{Stamp, transfer_subject};
@@ -33,6 +35,14 @@ pub enum Topic {
     Login,
     /// The last login of each `PROVIDER/NAME`.
     ExternalLogin,
+    /// The last file that came from or reached each partner, under its ID. It outlasts its event, until the index is rebuilt.
+    PartnerFile,
+    /// The last arrival from each account of a partner, under its ID.
+    Arrival,
+    /// The last login of each account of a partner from each network, under `ID/NETWORK`.
+    LoginAddress,
+    /// The last AS2 message that was accepted from each partner, under its ID.
+    As2Message,
 }
 
 /// The latest event about a subject.
@@ -123,6 +133,32 @@ fn subjects(RecordedEvent { event, attribution }: &RecordedEvent) -> Vec<(Topic,
     }
 }
 
+/// Returns the subjects of an event that exist only for partners and their accounts.
+fn partner_subjects(RecordedEvent { event, attribution }: &RecordedEvent) -> Vec<(Topic, String)> {
+    let Some(partner) = attribution.partner_id else {
+        return Vec::new();
+    };
+    let file = (Topic::PartnerFile, partner.to_string());
+    let in_role = |role| {
+        let related = attribution.partner_in_role(role);
+        Vec::from_iter(related.map(|related| (Topic::PartnerFile, related.id.to_string())))
+    };
+
+    match (event, attribution.account_id) {
+        (Event::FileOperation(operation), Some(account)) if operation.verb == FileVerb::Arrived => {
+            vec![file, (Topic::Arrival, account.to_string())]
+        }
+        (Event::FileOperation(operation), _) if operation.is_complete_download() => vec![file],
+        (Event::As2Received { .. }, _) => vec![file, (Topic::As2Message, partner.to_string())],
+        (Event::FileFound { .. }, _) => in_role(PartnerRole::Sender),
+        (Event::TransferDelivered { file: sent }, _) if !sent.marker => in_role(PartnerRole::Recipient),
+        (Event::LoginAccepted { method, peer, .. }, Some(account)) if *method != SHARE_LINK_METHOD => {
+            vec![(Topic::LoginAddress, format!("{account}/{}", client_network(peer.ip())))]
+        }
+        _ => Vec::new(),
+    }
+}
+
 /// Notes the record that has `key` in `events`.
 pub(super) fn add(
     db: &Connection,
@@ -131,7 +167,7 @@ pub(super) fn add(
     stamp: Stamp,
     key: i64,
 ) -> Result<(), IndexError> {
-    for (topic, name) in subjects(recorded) {
+    for (topic, name) in subjects(recorded).into_iter().chain(partner_subjects(recorded)) {
         let rank = match &recorded.event {
             Event::LoginAccepted {
                 certificate: Some(certificate),
@@ -174,6 +210,12 @@ fn select(db: &Connection, topic: Topic, names: Range<String>) -> Result<BTreeMa
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
+/// Returns the time of the latest event about one subject.
+pub(super) fn time_of(db: &Connection, topic: Topic, name: &str) -> Result<Option<UnixMillis>, IndexError> {
+    let found = select(db, topic, name.to_owned()..format!("{name}\u{1}"))?;
+    Ok(found.values().next().map(|latest| latest.time))
+}
+
 impl AuditIndex {
     /// Maximum number of subjects in a result. Those with the lowest names are left out.
     pub const MAX_SUBJECTS: usize = 200_000;
@@ -186,10 +228,7 @@ impl AuditIndex {
 
     /// Returns the time of the latest event about one subject.
     pub async fn latest_time(self: &Arc<Self>, topic: Topic, name: String) -> Result<Option<UnixMillis>, SearchError> {
-        let found = self
-            .read(move |db| select(db, topic, name.clone()..format!("{name}\u{1}")))
-            .await?;
-        Ok(found.values().next().map(|latest| latest.time))
+        self.read(move |db| time_of(db, topic, &name)).await
     }
 
     /// Returns the last verdict for each due time in `period`.

@@ -3,17 +3,20 @@
 //! A node indexes the journals in no particular order. So every event changes these tables only by taking a minimum, a
 //! maximum or a sum, and the same events give the same rows on every node.
 //!
-//! `update` decodes each record and passes the event to `state`, `movement`, `totals` and `latest`. Rows are read only
-//! through `list`, on behalf of a [`Viewer`], which decides who may see them.
+//! `update` decodes each record and passes the event to `state`, `movement`, `totals`, `latest` and `failures`.
+//! Requests read rows only through `list`, on behalf of a [`Viewer`], which decides who may see them.
 
+mod failures;
 mod latest;
 mod list;
 mod movement;
+mod names;
 mod state;
 #[cfg(test)]
 mod tests;
 mod totals;
 mod tracker;
+mod unfinished;
 mod update;
 mod viewer;
 
@@ -25,17 +28,21 @@ use rusqlite::{Connection, Params};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::failures::{Failure, FailureKind};
 pub use self::latest::{Latest, Topic, failure_key};
 pub use self::list::{FileCursor, FileSearch};
 pub use self::movement::Movement;
+pub use self::names::FinalName;
 pub use self::totals::Scope;
 pub use self::tracker::FileTracker;
+pub use self::unfinished::{Outbox, Unfinished};
 pub(crate) use self::update::{Update, remove_expired};
 pub use self::viewer::Viewer;
 use crate::IndexError;
 
 /// `first` and `event` are keys of `events`, with which a row expires. `key` is that of a file's arrival, and its row in
-/// `file_terms`. `copies` keeps a row after the copy is gone, because its placement may be indexed later.
+/// `file_terms`. `copies` keeps a row after the copy is gone, because its placement may be indexed later. `failures` and
+/// `stored_files` have only what is unfinished, and are derived again whenever what they depend on changes.
 pub(crate) const SCHEMA: &str = "
     CREATE TABLE files (id TEXT NOT NULL UNIQUE, first INTEGER NOT NULL, key INTEGER, body TEXT NOT NULL);
     CREATE INDEX files_by_first ON files (first);
@@ -61,6 +68,13 @@ pub(crate) const SCHEMA: &str = "
         UNIQUE (topic, name)
     );
     CREATE INDEX latest_by_event ON latest (event);
+    CREATE TABLE failures (
+        subject TEXT NOT NULL, kind INTEGER NOT NULL, name TEXT NOT NULL, event INTEGER NOT NULL,
+        is_shown INTEGER NOT NULL, body TEXT NOT NULL, UNIQUE (subject, kind, name)
+    );
+    CREATE INDEX failures_by_event ON failures (event);
+    CREATE TABLE stored_files (file TEXT NOT NULL UNIQUE, sender TEXT NOT NULL, placed INTEGER NOT NULL, body TEXT NOT NULL);
+    CREATE INDEX stored_files_by_sender ON stored_files (sender, placed, file);
 ";
 
 /// Orders events in the same way on every node: by time, and then by sequence number. The default precedes all events.

@@ -6,6 +6,7 @@ use argosy_events::partners::{PartnerRole, RelatedPartner};
 use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, Placement, TrackedFile, TrackingState};
 use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
 use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use rusqlite::Connection;
@@ -134,8 +135,16 @@ impl Arrival {
     }
 }
 
-fn name_of(path: &VirtualPath) -> String {
+pub(super) fn name_of(path: &VirtualPath) -> String {
     String::from_utf8_lossy(path.file_name().unwrap_or_default()).into_owned()
+}
+
+/// A file that an account has sent with success.
+pub(super) struct Accepted<'a> {
+    pub sender_id: ObjectId,
+    pub time: UnixMillis,
+    /// The first and the last name that the account gave it.
+    pub names: Vec<&'a str>,
 }
 
 /// The first event of a tenant about a file. For that tenant, it replaces an arrival elsewhere.
@@ -235,6 +244,24 @@ impl FileRow {
     /// Returns the account or external user that uploaded the file.
     pub fn sender_id(&self) -> Option<ObjectId> {
         self.arrival.as_ref()?.sender_id
+    }
+
+    /// Returns the arrival, if an account has sent the file and it was not refused.
+    pub fn accepted(&self) -> Option<Accepted<'_>> {
+        let arrival = self.arrival.as_ref().filter(|arrival| arrival.rejection.is_none())?;
+        let mut names = vec![arrival.name.as_str()];
+        names.extend(self.renamed.as_ref().map(|(_, name, _)| name.as_str()));
+
+        Some(Accepted {
+            sender_id: arrival.sender_id?,
+            time: arrival.stamp.time(),
+            names,
+        })
+    }
+
+    /// Iterates over the complete downloads.
+    pub fn downloads(&self) -> impl Iterator<Item = &Download> {
+        self.downloads.iter().map(|(download, _)| download)
     }
 
     /// Returns the partner from which the file came.

@@ -13,7 +13,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 use super::movement::{Marker, Movement, movements};
 use super::state::{FileRow, Pass};
 use super::totals::{self, Changes};
-use super::{Stamp, Viewer, encode, latest, list, location_key, select};
+use super::{Stamp, Topic, Viewer, encode, failures, latest, list, location_key, select, unfinished};
 use crate::IndexError;
 use crate::search::limits::INDEX_BATCH_RECORDS;
 
@@ -32,6 +32,7 @@ pub(crate) struct Update<'a> {
     db: &'a Connection,
     files: BTreeMap<String, Changed>,
     totals: Changes,
+    failures: failures::Changes,
 }
 
 /// Adds `file` to the totals `times` times, and returns its key and its terms.
@@ -49,6 +50,7 @@ impl<'a> Update<'a> {
             db,
             files: BTreeMap::new(),
             totals: Changes::default(),
+            failures: failures::Changes::default(),
         }
     }
 
@@ -60,6 +62,7 @@ impl<'a> Update<'a> {
 
         latest::add(self.db, record, &recorded, stamp, key)?;
         self.totals.add_event(&recorded, stamp.time());
+        self.failures.add_event(&recorded, stamp.time(), key);
 
         if let Some(marker) = Marker::of(event, stamp.time()) {
             let file = self.file(&marker.movement.placement.tracking.id)?;
@@ -269,6 +272,11 @@ impl<'a> Update<'a> {
             )?
             .execute(params![id, first, current.as_ref().map(|(key, _)| key), encode(&row)?])?;
 
+            self.failures.add_file(&id, &row);
+            if indexed.is_none() && !row.partners.is_empty() {
+                unfinished::update_stored(db, &id, &row)?;
+            }
+
             if current != indexed {
                 if let Some((key, _)) = indexed {
                     terms.entry(key).or_default().0 = true;
@@ -290,6 +298,7 @@ impl<'a> Update<'a> {
             }
         }
 
+        self.failures.write(db)?;
         self.totals.write(db)
     }
 }
@@ -305,8 +314,13 @@ pub(crate) fn remove_expired(db: &Connection) -> Result<bool, IndexError> {
         format!("DELETE FROM file_terms WHERE rowid IN (SELECT key {expired})"),
         format!("DELETE FROM passes WHERE file IN (SELECT id {expired})"),
         format!("DELETE FROM copies WHERE file IN (SELECT id {expired})"),
+        format!("DELETE FROM stored_files WHERE file IN (SELECT id {expired})"),
         format!("DELETE FROM files WHERE id IN (SELECT id {expired})"),
-        "DELETE FROM latest WHERE event < ?1".to_owned(),
+        format!(
+            "DELETE FROM latest WHERE event < ?1 AND topic != {}",
+            Topic::PartnerFile as u8
+        ),
+        "DELETE FROM failures WHERE event < ?1".to_owned(),
     ] {
         removed += db.execute(&sql, [oldest])?;
     }

@@ -1,0 +1,189 @@
+//! What partners have left unfinished: failed attempts, uploads that have not arrived, and files that they have not
+//! downloaded. These queries are for the node's own jobs, so they have no [`Viewer`](super::Viewer).
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use argosy_events::tracking::{LocationRole, Placement};
+use argosy_model::catalog::StoragePath;
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use rusqlite::{Connection, params};
+
+use super::failures::{self, Failure};
+use super::names::is_auxiliary;
+use super::state::{FileRow, name_of};
+use super::{Stamp, encode, keys_below, location_key, select};
+use crate::{AuditIndex, IndexError, SearchError};
+
+/// Maximum number of files in a result for one account or one outbox. The latest are taken.
+const MAX_FILES: usize = 100;
+/// Maximum number of files that are examined in one outbox.
+const MAX_EXAMINED: u32 = 10_000;
+
+/// The attempts of partners that have not led to an arrival or a session.
+#[derive(Debug, Clone, Default)]
+pub struct Unfinished {
+    /// The failures, grouped by their subject.
+    pub failures: Vec<Failure>,
+    /// The uploads that are stored but have not arrived, grouped by their sender.
+    pub stored: Vec<Placement>,
+}
+
+/// A folder from which a partner downloads.
+#[derive(Debug, Clone)]
+pub struct Outbox {
+    /// An account that can read it.
+    pub account: Name,
+    /// The folder.
+    pub folder: StoragePath,
+    /// The folders below it that are not part of it.
+    pub excluded: Vec<StoragePath>,
+    /// All accounts of the partner.
+    pub readers: BTreeSet<Name>,
+    /// The files that others have put there, and that none of these accounts has downloaded.
+    pub files: Vec<Placement>,
+}
+
+impl Outbox {
+    /// Returns whether the partner has yet to download the file `placed`.
+    fn is_waiting(&self, db: &Connection, placed: &Placement) -> Result<bool, IndexError> {
+        let is_reader = |account: &str| self.readers.contains(account);
+        let location = &placed.copy.location;
+
+        let is_for_partner = match placed.copy.role {
+            LocationRole::Delivered => true,
+            LocationRole::Uploaded => !placed.tracking.sender.as_deref().is_some_and(is_reader),
+            LocationRole::Found | LocationRole::Archived | LocationRole::Unknown => false,
+        };
+        let is_excluded = self.excluded.iter().any(|folder| location.is_within(folder));
+        if !is_for_partner || is_excluded || is_auxiliary(&name_of(&location.path)) {
+            return Ok(false);
+        }
+
+        let row = FileRow::load(db, &placed.tracking.id)?.unwrap_or_default();
+        let is_downloaded = row.downloads().any(|download| {
+            is_reader(&download.account) && (download.location == *location || placed.renamed_from.is_some())
+        });
+        // A marker has no arrival, and few partners download it.
+        Ok(row.arrival.is_some() && !is_downloaded)
+    }
+
+    fn fill(&mut self, db: &Connection, period: &Range<UnixMillis>) -> Result<(), IndexError> {
+        let keys = keys_below(&self.folder);
+        let first = Stamp::new(period.start, 0).0;
+        let end = Stamp::new(period.end, 0).0;
+        let sql = "SELECT body FROM copies WHERE current_location >= ? AND current_location < ?
+                   AND placed >= ? AND placed < ? ORDER BY placed DESC, file LIMIT ?";
+
+        for placed in select::<Placement>(db, sql, params![keys.start, keys.end, first, end, MAX_EXAMINED])? {
+            if self.files.len() < MAX_FILES && self.is_waiting(db, &placed)? {
+                self.files.push(placed);
+            }
+        }
+        Ok(())
+    }
+
+    fn refresh(&mut self, db: &Connection) -> Result<(), IndexError> {
+        for placed in std::mem::take(&mut self.files) {
+            let sql = "SELECT body FROM copies WHERE current_location = ?";
+            let current = select::<Placement>(db, sql, [location_key(&placed.copy.location)])?.pop();
+            if current.as_ref() == Some(&placed) && self.is_waiting(db, &placed)? {
+                self.files.push(placed);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Derives the row of the file `id` in `stored_files` from `row` and from its copies.
+pub(super) fn update_stored(db: &Connection, id: &str, row: &FileRow) -> Result<(), IndexError> {
+    db.prepare_cached("DELETE FROM stored_files WHERE file = ?")?
+        .execute([id])?;
+    if row.arrival.is_some() {
+        return Ok(());
+    }
+
+    let sql =
+        "SELECT body FROM copies WHERE file = ? AND current_location IS NOT NULL ORDER BY placed DESC, hash LIMIT 1";
+    let Some(placed) = select::<Placement>(db, sql, [id])?.pop() else {
+        return Ok(());
+    };
+
+    // An empty file is a placeholder or a lock.
+    let copy = &placed.copy;
+    let is_upload = copy.role == LocationRole::Uploaded && copy.size > 0;
+    if let Some(sender) = placed.tracking.sender_id
+        && is_upload
+        && !is_auxiliary(&name_of(&copy.location.path))
+    {
+        db.prepare_cached("INSERT INTO stored_files VALUES (?, ?, ?, ?)")?
+            .execute(params![id, sender.to_string(), copy.since.0, encode(&placed)?])?;
+    }
+    Ok(())
+}
+
+/// Returns the stored files from `since` on. The cost does not depend on how many one sender has.
+fn list_stored(db: &Connection, since: UnixMillis) -> Result<Vec<Placement>, IndexError> {
+    let mut next_sender = db.prepare_cached("SELECT min(sender) FROM stored_files WHERE sender > ?")?;
+    let mut stored = Vec::new();
+    let mut previous = String::new();
+
+    while let Some(sender) = next_sender.query_row([&previous], |row| row.get::<_, Option<String>>(0))? {
+        let sql =
+            "SELECT body FROM stored_files WHERE sender = ? AND placed >= ? ORDER BY placed DESC, file DESC LIMIT ?";
+        stored.extend(select::<Placement>(
+            db,
+            sql,
+            params![sender, since.0, MAX_FILES as u32],
+        )?);
+        previous = sender;
+    }
+
+    Ok(stored)
+}
+
+impl AuditIndex {
+    /// Returns what has been unfinished from `since` on. Like the next two, it does not wait for the latest events.
+    ///
+    /// # Errors
+    /// Returns [`SearchError::NotReady`] while the index is being built.
+    pub async fn unfinished(self: &Arc<Self>, since: UnixMillis) -> Result<Unfinished, SearchError> {
+        self.read_built(move |db| {
+            Ok(Unfinished {
+                failures: failures::list(db, since)?,
+                stored: list_stored(db, since)?,
+            })
+        })
+        .await
+    }
+
+    /// Finds the files that were put into `outboxes` during `period`, and returns the outboxes that have any.
+    pub async fn fill_outboxes(
+        self: &Arc<Self>,
+        mut outboxes: Vec<Outbox>,
+        period: Range<UnixMillis>,
+    ) -> Result<Vec<Outbox>, SearchError> {
+        self.read_built(move |db| {
+            for outbox in &mut outboxes {
+                outbox.fill(db, &period)?;
+            }
+            outboxes.retain(|outbox| !outbox.files.is_empty());
+            Ok(outboxes)
+        })
+        .await
+    }
+
+    /// Removes the files that have been downloaded or have left, and returns the outboxes that still have any.
+    pub async fn refresh_outboxes(self: &Arc<Self>, mut outboxes: Vec<Outbox>) -> Result<Vec<Outbox>, SearchError> {
+        self.read_built(move |db| {
+            for outbox in &mut outboxes {
+                outbox.refresh(db)?;
+            }
+            outboxes.retain(|outbox| !outbox.files.is_empty());
+            Ok(outboxes)
+        })
+        .await
+    }
+}

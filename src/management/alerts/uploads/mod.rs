@@ -1,0 +1,76 @@
+//! Finds the symptoms of what partners do themselves: their uploads, logins and downloads.
+//!
+//! They follow from the audit index, so every node finds the same ones. The index is read only after it has changed.
+
+mod outboxes;
+mod presence;
+mod retries;
+mod round;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use argosy_audit::tracking::Unfinished;
+use argosy_audit::{AuditIndex, SearchError};
+use argosy_model::catalog::View;
+use argosy_model::catalog::tables::alerts::Cause;
+use argosy_model::clock::UnixMillis;
+use argosy_node::NodeHandle;
+use argosy_vfs::Vfs;
+
+use self::outboxes::Outboxes;
+use self::presence::Presence;
+use self::retries::Retries;
+use self::round::Round;
+use crate::assess::Symptom;
+
+/// The causes whose symptoms follow from [`Unfinished`], and last as long as their alert.
+const LASTING_CAUSES: [Cause; 3] = [Cause::Refused, Cause::Interrupted, Cause::TemporaryName];
+
+/// Observes the uploads, logins and downloads of partners.
+pub struct Uploads {
+    index: Arc<AuditIndex>,
+    /// The [progress](AuditIndex::progress) of the index before it was last read.
+    progress: Option<u64>,
+    unfinished: Unfinished,
+    outboxes: Outboxes,
+    presence: Presence,
+    retries: Retries,
+}
+
+impl Uploads {
+    /// Creates an observer that has read nothing yet.
+    pub fn new(index: Arc<AuditIndex>, node: NodeHandle, vfs: Vfs) -> Self {
+        Self {
+            index,
+            progress: None,
+            unfinished: Unfinished::default(),
+            outboxes: Outboxes::default(),
+            presence: Presence::new(vfs),
+            retries: Retries::new(node),
+        }
+    }
+
+    /// Returns all current symptoms. Cancel safe.
+    ///
+    /// # Errors
+    /// Fails if the index cannot be read or is being built. Nothing is known about the alerts then.
+    pub async fn symptoms(&mut self, view: &Arc<View>, now: UnixMillis) -> Result<Vec<Symptom>, SearchError> {
+        let round = Round::new(view, now);
+
+        let progress = Some(self.index.progress());
+        if progress != self.progress {
+            self.unfinished = self.index.unfinished(round.earliest(&LASTING_CAUSES)).await?;
+            self.outboxes.refresh(&self.index).await?;
+            self.progress = progress;
+        }
+        self.outboxes.search_if_due(&self.index, &round).await?;
+
+        let mut findings = round.findings(&self.unfinished, self.outboxes.found());
+        self.presence.remove_missing(&round, &mut findings).await;
+        self.retries.postpone(&round, &mut findings).await;
+
+        Ok(findings.into_iter().map(|finding| finding.symptom).collect())
+    }
+}

@@ -1,0 +1,98 @@
+//! Finds the files that wait in the folders from which partners only download.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_audit::tracking::Outbox;
+use argosy_audit::{AuditIndex, SearchError};
+use argosy_model::access::{Access, Reach};
+use argosy_model::catalog::tables::alerts::Cause;
+use argosy_model::catalog::{Kind, Object, Operation, Partner, View};
+use argosy_model::clock::UnixMillis;
+
+use super::round::{COLLECTION_TIME, Round};
+
+/// Time between two searches of all outboxes.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(600);
+/// Number of partners whose outboxes one query searches.
+const PARTNERS_PER_QUERY: usize = 100;
+
+/// The outboxes in which the last search has found files.
+#[derive(Default)]
+pub(super) struct Outboxes {
+    found: Vec<Outbox>,
+    next_search: Option<UnixMillis>,
+}
+
+impl Outboxes {
+    pub fn found(&self) -> &[Outbox] {
+        &self.found
+    }
+
+    /// Forgets the files that have been downloaded or removed.
+    pub async fn refresh(&mut self, index: &Arc<AuditIndex>) -> Result<(), SearchError> {
+        if !self.found.is_empty() {
+            self.found = index.refresh_outboxes(self.found.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Searches the outboxes of all enabled partners, unless that was done recently.
+    pub async fn search_if_due(&mut self, index: &Arc<AuditIndex>, round: &Round<'_>) -> Result<(), SearchError> {
+        if self.next_search > Some(round.now) {
+            return Ok(());
+        }
+
+        let period = round.earliest(&[Cause::Uncollected])..round.now - COLLECTION_TIME;
+        let partners = Vec::from_iter(round.view.partners.values().filter(|partner| partner.spec.enabled));
+
+        let mut found = Vec::new();
+        for partners in partners.chunks(PARTNERS_PER_QUERY) {
+            let mut outboxes = Vec::new();
+            for partner in partners {
+                outboxes.extend(outboxes_of(round.view, partner));
+            }
+            found.extend(index.fill_outboxes(outboxes, period.clone()).await?);
+        }
+
+        self.found = found;
+        self.next_search = Some(round.now + SEARCH_INTERVAL);
+        Ok(())
+    }
+}
+
+/// Returns the folders of `partner` that one of its accounts can read but not write. A shared folder is not among them.
+fn outboxes_of(view: &Arc<View>, partner: &Object<Partner>) -> Vec<Outbox> {
+    let readers = BTreeSet::from_iter(view.objects(Kind::Account).names_of_partner(&partner.name));
+    let is_outbox = |reach: &&Reach| {
+        reach.operations.contains(&Operation::Read)
+            && !reach.operations.contains(&Operation::Write)
+            && view
+                .partner_at(&reach.location)
+                .is_some_and(|owner| owner.id == partner.id)
+    };
+
+    let mut outboxes = Vec::<Outbox>::new();
+    for account in readers.iter().filter_map(|name| view.account(name.as_str())) {
+        let all = Access::new(view.clone(), account.clone()).reach();
+
+        for reach in all.iter().filter(is_outbox) {
+            if outboxes.iter().any(|outbox| outbox.folder == reach.location) {
+                continue;
+            }
+
+            let others = all.iter().filter(|other| other.path != reach.path);
+            let inner = others.filter(|other| other.location.is_within(&reach.location));
+            outboxes.push(Outbox {
+                account: account.name.clone(),
+                folder: reach.location.clone(),
+                excluded: inner.map(|other| other.location.clone()).collect(),
+                readers: readers.clone(),
+                files: Vec::new(),
+            });
+        }
+    }
+
+    outboxes
+}
