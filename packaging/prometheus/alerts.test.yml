@@ -575,48 +575,21 @@ tests:
               summary: Events expired before event handler erp delivered them.
               runbook: docs/operations/runbooks.md#argosyhandlereventsexpired
 
-  - name: ArgosyTransferBlocked
+  - name: ArgosyFilesNeedAttention
     interval: 1m
     input_series:
-      - {series: 'argosy_transfer_blocked{job="argosy", instance="n1", transfer="push"}', values: 1x90}
-      - {series: 'argosy_transfer_blocked{job="argosy", instance="n1", transfer="pull"}', values: 0x90}
+      - {series: 'argosy_alerts{job="argosy", instance="n1", cause="in-doubt", state="open"}', values: 2x90}
+      - {series: 'argosy_alerts{job="argosy", instance="n2", cause="in-doubt", state="open"}', values: 2x90}
+      - {series: 'argosy_alerts{job="argosy", instance="n1", cause="unmatched", state="waiting"}', values: 1x90}
+      - {series: 'argosy_alerts{job="argosy", instance="n1", cause="late", state="dismissed"}', values: 1x90}
     alert_rule_test:
-      - alertname: ArgosyTransferBlocked
+      - alertname: ArgosyFilesNeedAttention
         eval_time: 60m
         exp_alerts:
-          - exp_labels: {job: argosy, transfer: push, severity: warning}
+          - exp_labels: {job: argosy, cause: in-doubt, severity: warning}
             exp_annotations:
-              summary: Transfer push cannot work.
-              runbook: docs/operations/runbooks.md#argosytransferblocked
-
-  - name: ArgosyTransferFilesHeld
-    interval: 1m
-    input_series:
-      - {series: 'argosy_transfer_files{job="argosy", instance="n1", transfer="push", state="in-doubt"}', values: 1x90}
-      - {series: 'argosy_transfer_files{job="argosy", instance="n1", transfer="push", state="failed"}', values: 0x90}
-      - {series: 'argosy_transfer_files{job="argosy", instance="n1", transfer="push", state="pending"}', values: 9x90}
-    alert_rule_test:
-      - alertname: ArgosyTransferFilesHeld
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {job: argosy, transfer: push, state: in-doubt, severity: warning}
-            exp_annotations:
-              summary: Transfer push holds in-doubt files.
-              runbook: docs/operations/runbooks.md#argosytransferfilesheld
-
-  - name: ArgosyExpectedFileOverdue
-    interval: 1m
-    input_series:
-      - {series: 'argosy_expected_file_overdue{job="argosy", instance="n1", expected_file="orders"}', values: 1x90}
-      - {series: 'argosy_expected_file_overdue{job="argosy", instance="n1", expected_file="prices"}', values: 0x90}
-    alert_rule_test:
-      - alertname: ArgosyExpectedFileOverdue
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {job: argosy, expected_file: orders, severity: warning}
-            exp_annotations:
-              summary: The files for orders are overdue.
-              runbook: docs/operations/runbooks.md#argosyexpectedfileoverdue
+              summary: Files do not move, with the cause in-doubt.
+              runbook: docs/operations/runbooks.md#argosyfilesneedattention
 
   - name: ArgosyJobFailing
     interval: 1m

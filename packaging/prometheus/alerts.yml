@@ -324,29 +324,14 @@ groups:
           summary: Events expired before event handler {{ $labels.handler }} delivered them.
           runbook: docs/operations/runbooks.md#argosyhandlereventsexpired
 
-      - alert: ArgosyTransferBlocked
-        expr: max without (instance) (argosy_transfer_blocked) == 1
-        for: 30m
-        labels: {severity: warning}
-        annotations:
-          summary: Transfer {{ $labels.transfer }} cannot work.
-          runbook: docs/operations/runbooks.md#argosytransferblocked
-
-      - alert: ArgosyTransferFilesHeld
-        expr: max without (instance) (argosy_transfer_files{state=~"failed|in-doubt"}) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: Transfer {{ $labels.transfer }} holds {{ $labels.state }} files.
-          runbook: docs/operations/runbooks.md#argosytransferfilesheld
-
-      - alert: ArgosyExpectedFileOverdue
-        expr: max without (instance) (argosy_expected_file_overdue) > 0
+      # Argosy has already waited for a sender or a retry. `argosy_partner_alerts` has the same by partner.
+      - alert: ArgosyFilesNeedAttention
+        expr: max without (instance, state) (argosy_alerts{state="open"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: The files for {{ $labels.expected_file }} are overdue.
-          runbook: docs/operations/runbooks.md#argosyexpectedfileoverdue
+          summary: Files do not move, with the cause {{ $labels.cause }}.
+          runbook: docs/operations/runbooks.md#argosyfilesneedattention
 
       - alert: ArgosyJobFailing
         expr: max without (instance) (argosy_job_failing) == 1

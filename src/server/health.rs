@@ -155,6 +155,7 @@ impl Components {
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
         metrics::change_requests(samples, &view, now);
 
+        argosy_alerts::report_metrics(samples, &view);
         argosy_auth::lockout::leader::report_metrics(samples, &view, now);
         argosy_certificates::metrics::report_metrics(samples, &view);
         argosy_encryption::report_metrics(samples, &view);

@@ -39,6 +39,7 @@ impl PeerEndpoint {
     pub fn serve(&self, mut router: PeerRouter, cx: &Components) {
         let reporting = cx.clone();
         enforcement::add_route(&mut router, Arc::new(move || reporting.report()));
+        argosy_alerts::add_route(&mut router, &cx.transfers);
         argosy_auth::lockout::leader::add_route(&mut router, &cx.node);
         argosy_protocol_core::account_sessions::add_routes(&mut router, &cx.node, &cx.registry);
         argosy_session::peers::add_routes(&mut router, &cx.node, &cx.registry);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use argosy_alerts::AlertJob;
 use argosy_audit::retention::Retention;
 use argosy_auth::{credential_cleanup, last_used, lockout};
 use argosy_backup::BackupJob;
@@ -167,6 +168,12 @@ fn job_context(cx: Components) -> JobContext {
     let node = cx.node;
     let vfs = cx.vfs;
     let kinds: Vec<Arc<dyn Job>> = vec![
+        Arc::new(AlertJob {
+            node: node.clone(),
+            index: cx.index.clone(),
+            vfs: vfs.clone(),
+            authenticator: cx.authenticator,
+        }),
         Arc::new(BackupJob {
             node: node.clone(),
             vfs: vfs.clone(),

@@ -105,7 +105,11 @@ impl Attribution {
 impl Event {
     /// Returns whether the event has its own field `partner`.
     pub(crate) fn names_partner(&self) -> bool {
-        matches!(self.subject(), Some((Kind::Partner, _)))
+        let is_alert = matches!(
+            self,
+            Self::AlertOpened { .. } | Self::AlertEnded { .. } | Self::AlertDismissed { .. }
+        );
+        !is_alert && matches!(self.subject(), Some((Kind::Partner, _)))
     }
 
     /// Returns the object of a failure that belongs to no tenant.
@@ -183,6 +187,9 @@ impl Event {
             | Self::DeadlineMet { progress } => (Kind::ExpectedFile, progress.deadline.as_str()),
 
             Self::KeySwitched { kind, name, .. } => (Kind::parse(kind)?, name.as_str()),
+            Self::AlertOpened { kind, name, .. }
+            | Self::AlertEnded { kind, name, .. }
+            | Self::AlertDismissed { kind, name, .. } => (Kind::parse(kind)?, name.as_str()),
             Self::HandlerFailed { handler, .. }
             | Self::HandlerRecovered { handler }
             | Self::HandlerDeadLetter { handler, .. }

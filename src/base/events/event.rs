@@ -1093,6 +1093,52 @@ events! {
         corrected_bytes: i64,
         corrected_files: i64,
     },
+    /// The `alert` with this ID needs a person. It has its `cause` at the object `name` of this `kind`.
+    #[event(480, "alert-opened", Warning, Success)]
+    #[sentence(Always, "{summary}")]
+    AlertOpened {
+        #[serde(serialize_with = "json::truncated")]
+        alert: String,
+        #[serde(serialize_with = "json::truncated")]
+        cause: String,
+        #[serde(serialize_with = "json::truncated")]
+        kind: String,
+        name: Name,
+        #[serde(skip)]
+        partner: Option<Name>,
+        #[serde(serialize_with = "json::truncated")]
+        summary: String,
+    },
+    /// The cause of an alert is gone after `alert-opened`. `summary` says what was wrong.
+    #[event(481, "alert-ended", Info, Success)]
+    #[sentence(Always, "Ended: {summary}")]
+    AlertEnded {
+        #[serde(serialize_with = "json::truncated")]
+        alert: String,
+        #[serde(serialize_with = "json::truncated")]
+        cause: String,
+        #[serde(serialize_with = "json::truncated")]
+        kind: String,
+        name: Name,
+        #[serde(skip)]
+        partner: Option<Name>,
+        #[serde(serialize_with = "json::truncated")]
+        summary: String,
+    },
+    /// An administrator dismissed an alert.
+    #[event(482, "alert-dismissed", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} dismissed the alert {cause} of {kind} {name}")]
+    AlertDismissed {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        alert: String,
+        #[serde(serialize_with = "json::truncated")]
+        cause: String,
+        #[serde(serialize_with = "json::truncated")]
+        kind: String,
+        name: Name,
+    },
     /// A job failed and will be retried. Repeated failures for the same reason are recorded once.
     #[event(120, "job-failed", Error, JobFailed)]
     #[sentence(Always, "The job {job} failed")]

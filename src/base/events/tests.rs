@@ -944,6 +944,16 @@ let expires_at = UnixMillis(0);
 }
 
 #[rustfmt::skip]
+fn alert_events() -> Vec<(u32, &'static str, Event)> {
+    let kind = || "partner".to_owned();
+    vec![
+        (480, "alert-opened", Event::AlertOpened { alert: text(), cause: text(), kind: kind(), name: name(), partner: None, summary: text() }),
+        (481, "alert-ended", Event::AlertEnded { alert: text(), cause: text(), kind: kind(), name: name(), partner: None, summary: text() }),
+        (482, "alert-dismissed", Event::AlertDismissed { request: request(), alert: text(), cause: text(), kind: kind(), name: name() }),
+    ]
+}
+
+#[rustfmt::skip]
 fn admin_file_events() -> Vec<(u32, &'static str, Event)> {
     let file = || Box::new(HandledFile {
         target_storage: Some(name()),
@@ -980,6 +990,7 @@ fn gateway_events() -> Vec<(u32, &'static str, Event)> {
 
 fn all_events() -> Vec<(u32, &'static str, Event)> {
     [
+        alert_events(),
         approval_events(),
         gateway_events(),
         client_events(),

@@ -64,7 +64,8 @@ impl Symptom {
 
 /// Returns the changes that make the alerts of `view` agree with `symptoms`, by the ID of each alert.
 ///
-/// An alert for which `is_unobserved` holds does not end, because whatever reported it could not be asked.
+/// An alert for which `is_unobserved` holds does not end, because whatever reported it could not be asked. A disabled
+/// partner has no alerts.
 pub fn assess(
     view: &View,
     symptoms: Vec<Symptom>,
@@ -73,7 +74,9 @@ pub fn assess(
 ) -> BTreeMap<String, AlertOp> {
     let mut groups = BTreeMap::<String, (ObjectId, Vec<Symptom>)>::new();
     for symptom in symptoms {
-        if let Some(subject) = view.id_of(&symptom.subject) {
+        if let Some(subject) = view.id_of(&symptom.subject)
+            && is_in_use(view, &symptom.subject, symptom.partner.as_ref())
+        {
             let id = Alert::id_of(symptom.cause, subject, symptom.partner.as_ref());
             groups.entry(id).or_insert((subject, Vec::new())).1.push(symptom);
         }
@@ -82,7 +85,8 @@ pub fn assess(
     let mut changes = BTreeMap::new();
     for (id, known) in view.operational.alerts.iter() {
         let has_subject = view.id_of(&known.subject) == Some(known.subject_id);
-        let is_kept = groups.contains_key(id) || has_subject && is_unobserved(known);
+        let is_current = has_subject && is_in_use(view, &known.subject, known.partner.as_ref());
+        let is_kept = groups.contains_key(id) || is_current && is_unobserved(known);
         if !is_kept {
             changes.insert(id.clone(), AlertOp::End);
         }
@@ -100,18 +104,38 @@ pub fn assess(
     changes
 }
 
+/// Returns whether `partner` exists, and neither it nor the partner of `subject` is disabled.
+fn is_in_use(view: &View, subject: &ObjectKey, partner: Option<&Name>) -> bool {
+    let is_enabled = |name: &Name| view.partners.get(name).is_some_and(|partner| partner.spec.enabled);
+    partner.is_none_or(is_enabled) && view.disabled_partner_of(subject.kind, &subject.name).is_none()
+}
+
 /// Returns the alert for the symptoms of one ID, or `None` if they give no reason to create or change it.
 fn combine(subject_id: ObjectId, mut symptoms: Vec<Symptom>, known: Option<&Alert>, now: UnixMillis) -> Option<Alert> {
-    let start = known.map_or(now, |known| known.since);
-    let time = |symptom: &Symptom| symptom.time.unwrap_or(start);
-    let opens_at = |symptom: &Symptom| Some(time(symptom) + symptom.delay?);
-
-    let dismissed_until = known.and_then(|known| known.dismissed_until);
-    symptoms.retain(|symptom| Some(time(symptom)) > dismissed_until);
-
-    let opens_at = symptoms.iter().filter_map(opens_at).min();
-    let is_due = opens_at.is_some_and(|time| time <= now);
     let ongoing = known.filter(|known| known.state() != AlertState::Dismissed);
+
+    // A condition has no time of its own. After a dismissal, it begins again when it affects further files.
+    let conditions = symptoms.iter().filter(|symptom| symptom.time.is_none());
+    let affected: u64 = conditions.map(|symptom| symptom.count).sum();
+    let start = match known {
+        Some(known) if ongoing.is_some() || affected <= known.count => known.since,
+        _ => now,
+    };
+    let time = |symptom: &Symptom| symptom.time.unwrap_or(start);
+
+    // An alert that has opened again returns to its dismissal when only the dismissed files are left.
+    let dismissed_until = known.and_then(|known| known.dismissed_until);
+    let is_new = |symptom: &Symptom| Some(time(symptom)) > dismissed_until;
+    let has_new = symptoms.iter().any(is_new);
+    if has_new {
+        symptoms.retain(is_new);
+    } else if ongoing.is_none() {
+        return None;
+    }
+
+    let new = symptoms.iter().filter(|symptom| is_new(symptom));
+    let opens_at = new.filter_map(|symptom| Some(time(symptom) + symptom.delay?)).min();
+    let is_due = opens_at.is_some_and(|time| time <= now);
 
     let has_settled = |symptom: &Symptom| symptom.time.is_none_or(|time| time + SETTLE_TIME <= now);
     if ongoing.is_none() && !is_due && !symptoms.iter().any(has_settled) {
@@ -126,7 +150,7 @@ fn combine(subject_id: ObjectId, mut symptoms: Vec<Symptom>, known: Option<&Aler
     let transfers = BTreeSet::from_iter(symptoms.iter().filter_map(|symptom| symptom.transfer.clone()));
     let files = symptoms.iter().filter_map(|symptom| symptom.file.clone());
     let files = files.filter(|file| file.location.path.as_bytes().len() <= MAX_PATH_BYTES);
-    let has_opened = is_due || ongoing.is_some_and(|known| known.has_opened);
+    let has_opened = is_due || has_new && ongoing.is_some_and(|known| known.has_opened);
 
     Some(Alert {
         cause: first.cause,

@@ -168,6 +168,13 @@ impl Facts {
 
     /// Checks the accounts and the credentials of an enabled partner.
     pub fn check_configuration(&self, partner: &Object<Partner>, scope: &Scope) -> Vec<Check> {
+        let mut checks = self.check_setup(partner, scope);
+        checks.extend(self.check_credentials(partner, scope));
+        checks
+    }
+
+    /// Like [`Self::check_configuration`], without the expiry of credentials.
+    pub fn check_setup(&self, partner: &Object<Partner>, scope: &Scope) -> Vec<Check> {
         let mut checks = Vec::new();
         for account in scope
             .names(Kind::Account)
@@ -193,6 +200,11 @@ impl Facts {
             }
         }
 
+        checks
+    }
+
+    fn check_credentials(&self, partner: &Object<Partner>, scope: &Scope) -> Vec<Check> {
+        let mut checks = Vec::new();
         let mut all = self.credentials(partner, scope);
         all.retain(|credential| !credential.is_temporary());
         let valid = all

@@ -223,6 +223,12 @@ impl Attribution {
             return;
         }
 
+        if let Event::AlertOpened { partner, .. } | Event::AlertEnded { partner, .. } = event
+            && let Some(partner) = partner
+        {
+            self.assign(view.partner_of(Kind::Partner, partner.as_str()));
+        }
+
         match event.subject() {
             Some((Kind::ExpectedFile, name)) => {
                 let expected = view.expected_files.get(name);

@@ -44,7 +44,7 @@ const EVENT_GROUPS: [(&str, &str); 9] = [
         "Files",
         "file- folder- upload- download- renamed linked attributes- quota-",
     ),
-    ("Transfers and deadlines", "transfer- deadline- resend- as2-"),
+    ("Transfers and deadlines", "alert- transfer- deadline- resend- as2-"),
     (
         "Logins and accounts",
         "login- session- connection- ban- account- failures- credential- password- invitation- reminder- second- recovery-",

@@ -1,0 +1,99 @@
+//! Finds what is paused for maintenance. An outage is expected then.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use argosy_events::tracking::Delivery;
+use argosy_model::catalog::{Kind, ObjectKey, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+
+/// A pause of a transfer that has no end time.
+struct EndlessPause {
+    /// The transfer or the partner that is paused.
+    by: ObjectKey,
+    /// The label of the only destination that waits, or `None` if all do.
+    destination: Option<String>,
+}
+
+/// The pauses at one time.
+pub struct Pauses {
+    now: UnixMillis,
+    /// The transfers that do nothing.
+    transfers: BTreeSet<Name>,
+    /// The storages that only those transfers use.
+    storages: BTreeSet<Name>,
+    endless: BTreeMap<Name, Vec<EndlessPause>>,
+}
+
+impl Pauses {
+    /// Finds the pauses that are in effect at `now`.
+    pub fn find(view: &View, now: UnixMillis) -> Self {
+        let mut this = Self {
+            now,
+            transfers: BTreeSet::new(),
+            storages: BTreeSet::new(),
+            endless: BTreeMap::new(),
+        };
+        let mut active = Vec::new();
+
+        for transfer in view.transfers.values() {
+            let mut pauses = Vec::new();
+            if let Some(pause) = view.pause_of(transfer, now) {
+                this.transfers.insert(transfer.name.clone());
+                this.storages.extend(transfer.spec.storages().cloned());
+                pauses.push((pause, None));
+            } else {
+                active.push(transfer);
+            }
+
+            for to in &transfer.spec.destinations {
+                pauses.extend(view.destination_pause(to, now).map(|pause| (pause, Some(to.label()))));
+            }
+            for (pause, destination) in pauses {
+                if pause.until.is_none() {
+                    let endless = this.endless.entry(transfer.name.clone()).or_default();
+                    let by = pause.by;
+                    endless.push(EndlessPause { by, destination });
+                }
+            }
+        }
+
+        for transfer in active {
+            for storage in transfer.spec.storages() {
+                this.storages.remove(storage);
+            }
+        }
+
+        this
+    }
+
+    /// Returns whether an outage of `subject` is expected, which the transfers `reporters` have reported.
+    pub fn covers(&self, view: &View, subject: &ObjectKey, reporters: &[Name]) -> bool {
+        let name = &subject.name;
+        let is_paused = match subject.kind {
+            Kind::Transfer => self.transfers.contains(name),
+            Kind::Storage => self.storages.contains(name) || view.storage_pause(name, self.now).is_some(),
+            Kind::Partner => view.partner_pause(name, self.now).is_some(),
+            _ => false,
+        };
+        is_paused || reporters.iter().any(|reporter| self.transfers.contains(reporter))
+    }
+
+    /// Returns the transfers of which at least one destination waits for a pause that has no end time.
+    pub fn transfers_without_end(&self) -> BTreeSet<Name> {
+        self.endless.keys().cloned().collect()
+    }
+
+    /// Returns the transfer or the partner for whose pause `delivery` waits, if that has no end time.
+    pub fn without_end(&self, delivery: &Delivery) -> Option<&ObjectKey> {
+        // In a delivery, the dates in a folder have been filled in.
+        let is_destination = |label: &str| match label.split_once('{') {
+            Some((start, _)) => delivery.destination.starts_with(start),
+            None => delivery.destination == label,
+        };
+
+        let mut pauses = self.endless.get(&delivery.transfer)?.iter();
+        let pause = pauses.find(|pause| pause.destination.as_deref().is_none_or(is_destination))?;
+        Some(&pause.by)
+    }
+}
