@@ -172,6 +172,7 @@ impl Victim {
         match path.rsplit('/').next().unwrap() {
             _ if method == "PATCH" => vec![json!({"spec": {}}), json!({"spec": {"tenant": "finance"}})],
             _ if method == "PUT" => vec![json!({"spec": {"tenant": VICTIM}})],
+            _ if path.starts_with("/api/v1/alerts/") => vec![json!({"ids": [name]})],
             "apply" => vec![
                 json!({"deletes": [key]}),
                 json!({"objects": [{"kind": "group", "name": "finance.own", "spec": {"groups": [name]}}]}),

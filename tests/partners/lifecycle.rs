@@ -192,7 +192,7 @@ impl Companies {
     /// Installs the keys on the sheets, after which the test of every partner must succeed.
     fn connect(&self, interface: &mut dyn Interface) {
         let armored = "(?s)-----BEGIN .*?-----END [A-Z ]+-----";
-        await_text("cannot be used", || interface.show("bank"));
+        await_text("refused our key", || interface.show("bank"));
         let sheet = interface.sheet("bank");
         self.server.authorize(&extract(&sheet, r"ssh-\S+ AAAA\S+"));
         fs::write(self.gpg.home.path().join("argosy.asc"), extract(&sheet, armored)).unwrap();
@@ -202,7 +202,7 @@ impl Companies {
             let result = interface.test(name);
             assert!(result.contains("test succeeded"), "{result}");
         }
-        await_text("All is well", || interface.show("bank"));
+        await_text("Not used yet", || interface.show("bank"));
         assert_eq!(fs::read_dir(self.server.home()).unwrap().count(), 0);
     }
 

@@ -1450,8 +1450,8 @@ events! {
         #[serde(flatten)]
         progress: DeadlineProgress,
     },
-    /// An administrator requested the `action` `run`, `retry`, `release`, `skip` or `forget`. `count` is the number of
-    /// files that it changed. A request that names files is recorded once for each `path`.
+    /// An administrator requested the `action` `run`, `continue`, `retry`, `release`, `skip` or `forget`. `count` is the
+    /// number of files that it changed. A request that names files is recorded once for each `path`.
     #[event(283, "transfer-requested", Info, request.outcome.code())]
     #[sentence(Always, "{user} asked transfer {transfer} to {action}")]
     TransferRequested {

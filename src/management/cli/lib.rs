@@ -6,6 +6,7 @@
 extern crate argosy_api;
 
 mod access;
+mod alert;
 mod approval;
 mod audit;
 pub mod backup;
@@ -113,6 +114,9 @@ pub enum Command {
     /// A command of a resource kind, which [`AnyCommand`] adds to the tree and parses.
     #[command(skip)]
     Resource(resource::ResourceCommand),
+    /// List what keeps files from moving, try it again, or dismiss it
+    #[command(subcommand)]
+    Alert(alert::AlertCommand),
     /// List and close sessions
     #[command(subcommand)]
     Session(session::SessionCommand),
@@ -265,6 +269,7 @@ impl Command {
             Self::Doctor(command) => block_on(command.run(&context()?)),
             Self::Console => block_on(console::run(&context()?, program)),
             Self::Resource(command) => block_on(command.run(&context()?)),
+            Self::Alert(command) => block_on(command.run(&context()?)),
             Self::Session(command) => block_on(command.run(&context()?)),
             Self::Events(command) => command.run(global),
             Self::File(command) => block_on(command.run(&context()?)),

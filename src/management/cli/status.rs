@@ -67,7 +67,17 @@ fn print(status: &Status) -> Result<(), CliError> {
         output::print_table(Format::Table, GATEWAY_COLUMNS, &status.gateways, &Value::Null)?;
     }
 
-    for (heading, items) in [("Problems", &status.problems), ("Warnings", &status.warnings)] {
+    let alerts = status.findings.iter().filter(|finding| finding.alert.is_some());
+    let alerts = Vec::from_iter(alerts.map(|finding| finding.message.clone()));
+    let mut warnings = status.warnings.clone();
+    warnings.retain(|line| !alerts.contains(line));
+
+    let sections = [
+        ("Problems", &status.problems),
+        ("Alerts (see `argosy alert list`)", &alerts),
+        ("Warnings", &warnings),
+    ];
+    for (heading, items) in sections {
         let lines: String = items.iter().map(|item| format!("  {}\n", one_line(item))).collect();
         if !lines.is_empty() {
             output::emit(&format!("\n{heading}:\n{lines}"))?;

@@ -2,27 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use argosy_api::files::{DueTime, TrackedFile};
+use argosy_api::alerts::{Alert, AlertState, Cause};
 use argosy_api::partners::CheckResult::{Failed, Passed, Skipped, Warning};
-use argosy_api::partners::{Check, PartnerHealth};
-use argosy_api::transfers::{TransferState, TransferStatus};
+use argosy_api::partners::{Check, CheckResult, PartnerHealth};
+use argosy_api::transfers::TransferState;
 use argosy_auth::{AuthError, Authenticator};
 use argosy_events::prose::format_time;
-use argosy_model::catalog::{Account, Kind, Object, ObjectId, ObjectKey, Partner, ServiceKind, View};
+use argosy_model::catalog::{Account, AdminRole, Kind, Object, ObjectKey, Partner, ServiceKind, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_reports::credentials::{self, Credential};
 use argosy_util::error::Message;
-use argosy_util::text::plural;
 
-use crate::scope::{Scope, Scopes};
+use crate::alerts::{AlertEntry, AlertReader, hidden_alert, severity};
+use crate::folders;
+use crate::scope::Scope;
 
 /// Maximum length of a list in the status or the test of a partner.
 pub const MAX_ENTRIES: usize = 200;
-/// How long a failed login counts, and a failed file that its transfer has moved to an error folder.
-pub const FAILURE_PERIOD: Duration = Duration::from_secs(86_400);
 /// How long before its expiry a credential needs attention. For a short-lived one, it is a quarter of its lifetime.
 const EXPIRY_WARNING_MILLIS: i64 = 30 * 86_400_000;
 
@@ -32,64 +30,64 @@ pub struct Facts {
     pub view: Arc<View>,
     /// When the facts were read.
     pub now: UnixMillis,
-    /// The status of each transfer.
-    pub transfers: BTreeMap<Name, TransferStatus>,
-    /// The overdue `expected-file` objects, or `None` while the audit log cannot be read.
-    pub overdue: Option<BTreeMap<Name, DueTime>>,
+    /// The alerts, which say what keeps files from moving.
+    pub alerts: AlertReader,
+    /// Why they may be out of date.
+    pub staleness: Option<Message>,
+    /// When each partner last moved a file, by its ID as text. `None` while the audit log cannot be read.
+    pub last_files: Option<BTreeMap<String, UnixMillis>>,
+    /// The state of each transfer. It is only displayed, so a list does without it.
+    pub transfers: BTreeMap<Name, TransferState>,
     authenticator: Authenticator,
-    /// The files with a delivery that has failed or is in doubt.
-    pub held_files: Vec<TrackedFile>,
-    /// The reason for each storage that has failed its latest probe on some node.
-    pub failed_storages: BTreeMap<Name, String>,
-    /// The time and the reason for each account whose last attempt to log in has failed.
-    pub failed_logins: BTreeMap<ObjectId, (UnixMillis, String)>,
     /// The client certificates with which each account has logged in.
     pub presented: BTreeMap<ObjectKey, Vec<Credential>>,
 }
 
-/// The times at which the files of each partner have failed in each transfer.
-pub type HeldFiles = BTreeMap<Name, BTreeMap<Name, Vec<UnixMillis>>>;
+/// The health of a partner, and the reasons for it.
+pub struct Assessment {
+    /// The verdict.
+    pub health: PartnerHealth,
+    /// Its open and waiting alerts, the most urgent first.
+    pub alerts: Vec<Alert>,
+    /// What else needs attention, the most urgent first.
+    pub problems: Vec<Check>,
+    /// When a file last came from it or reached it.
+    pub last_file: Option<UnixMillis>,
+}
+
+impl Assessment {
+    /// Iterates over the alerts and then the problems, each with its result.
+    fn reasons(&self) -> impl Iterator<Item = (CheckResult, &str)> {
+        let alerts = self.alerts.iter();
+        let alerts = alerts.map(|alert| (severity(alert.cause, alert.state), alert.explanation.summary.as_str()));
+        alerts.chain(self.problems.iter().map(|check| (check.result, check.detail.as_str())))
+    }
+
+    /// Returns the most urgent reason.
+    pub fn problem(&self) -> Option<String> {
+        let (_, reason) = self.reasons().min_by_key(|(result, _)| *result)?;
+        Some(reason.to_owned())
+    }
+}
 
 impl Facts {
-    /// Returns the facts that follow from the configuration alone.
-    pub fn of_configuration(view: Arc<View>, now: UnixMillis, authenticator: Authenticator) -> Self {
+    /// Returns the facts that follow from the view of `alerts`.
+    pub fn new(alerts: AlertReader, now: UnixMillis, authenticator: Authenticator) -> Self {
         Self {
-            view,
+            view: alerts.view.clone(),
             now,
+            alerts,
+            staleness: None,
+            last_files: None,
             transfers: BTreeMap::new(),
-            overdue: None,
             authenticator,
-            held_files: Vec::new(),
-            failed_storages: BTreeMap::new(),
-            failed_logins: BTreeMap::new(),
             presented: BTreeMap::new(),
         }
     }
 
-    /// Tells whose files are held, so that one failure in a shared transfer does not count for all its partners.
-    pub fn held_files(&self, scopes: &Scopes) -> HeldFiles {
-        let mut held = HeldFiles::new();
-        for delivery in self.held_files.iter().flat_map(|file| &file.deliveries) {
-            if delivery.state.is_held()
-                && let Some(transfer) = self.view.transfers.get(&delivery.transfer)
-            {
-                let mut partners = scopes.at(&delivery.source.location);
-                partners.extend(transfer.spec.partner.as_deref().cloned());
-                for destination in &transfer.spec.destinations {
-                    if destination.label() == delivery.destination {
-                        partners.extend(scopes.receivers(destination));
-                    }
-                }
-                for partner in partners {
-                    held.entry(partner)
-                        .or_default()
-                        .entry(transfer.name.clone())
-                        .or_default()
-                        .push(delivery.changed_at);
-                }
-            }
-        }
-        held
+    /// Returns the facts that follow from the configuration alone.
+    pub fn of_configuration(view: Arc<View>, now: UnixMillis, authenticator: Authenticator) -> Self {
+        Self::new(AlertReader::new(view, AdminRole::Viewer.into()), now, authenticator)
     }
 
     /// Returns the credentials of a partner and those of ours that it depends on, the first to expire first.
@@ -110,63 +108,118 @@ impl Facts {
         all
     }
 
-    /// Returns what is wrong with a partner, the most urgent first. Nothing is expected of a disabled one.
-    pub fn problems(&self, partner: &Object<Partner>, scope: &Scope, held: &HeldFiles) -> Vec<Check> {
-        let mut checks = Vec::new();
+    /// Decides the health of a partner, which `alerts` concern. Nothing is expected of a disabled one.
+    pub fn assess(&self, partner: &Object<Partner>, scope: &Scope, alerts: &[AlertEntry<'_>]) -> Assessment {
+        let last_files = self.last_files.as_ref();
+        let mut assessment = Assessment {
+            health: PartnerHealth::Disabled,
+            alerts: Vec::new(),
+            problems: Vec::new(),
+            last_file: last_files.and_then(|all| all.get(&partner.id.to_string()).copied()),
+        };
         if !partner.spec.enabled {
-            return checks;
+            return assessment;
         }
 
-        for status in scope.transfers.keys().filter_map(|name| self.transfers.get(name)) {
-            let times = held
-                .get(&partner.name)
-                .and_then(|transfers| transfers.get(&status.name));
-            let times = times.map(Vec::as_slice).unwrap_or_default();
+        let mut problems = self.check_configuration(partner, scope);
+        let is_misconfigured = problems.iter().any(|check| check.result == Failed);
 
-            let mut count = held_by(status);
-            if !scope.owns(Kind::Transfer, &status.name) {
-                count = count.min(times.len() as u64);
+        let mut hidden = Vec::new();
+        for (id, alert) in alerts {
+            let is_repeated = is_misconfigured && alert.cause == Cause::Misconfigured;
+            if is_repeated || alert.state() == AlertState::Dismissed {
+                continue;
             }
 
-            // A transfer does not report the files that it has moved to its error folder.
-            if let Some(transfer) = self.view.transfers.get(&status.name)
-                && transfer.spec.error_folder.is_some()
-            {
-                let since = transfer.changed_at.max(self.now - FAILURE_PERIOD);
-                count = count.max(times.iter().filter(|time| **time >= since).count() as u64);
+            if self.alerts.covers(&alert.subject) {
+                assessment.alerts.push(self.alerts.describe(id, alert));
+            } else {
+                hidden.push(severity(alert.cause, alert.state()));
             }
-
-            checks.extend(check_transfer(status, count));
         }
 
-        checks.extend(scope.expected_files.iter().filter_map(|name| self.check_deadline(name)));
+        let key = ObjectKey::new(Kind::Partner, &partner.name);
+        problems.extend(
+            hidden
+                .into_iter()
+                .min()
+                .map(|result| hidden_alert(&partner.name, result)),
+        );
+        problems.extend(self.check_host_keys(scope, &assessment.alerts));
+        problems.extend(self.check_transfers(&partner.name, scope));
+        problems.extend(self.staleness.clone().map(|reason| Check::new(&key, Warning, reason)));
 
+        problems.retain(|check| check.result <= Warning);
+        problems.sort_by_key(|check| check.result);
+        assessment.problems = problems;
+
+        let worst = assessment.reasons().map(|(result, _)| result).min();
+        assessment.health = match worst {
+            Some(Failed) => PartnerHealth::Failing,
+            Some(_) => PartnerHealth::Warning,
+            None if last_files.is_some() && assessment.last_file.is_none() => PartnerHealth::Unused,
+            None => PartnerHealth::Healthy,
+        };
+        assessment
+    }
+
+    /// Returns a check for each server that has no trusted host key, unless one of `alerts` already says so.
+    fn check_host_keys(&self, scope: &Scope, alerts: &[Alert]) -> Vec<Check> {
+        let mut checks = Vec::new();
         for name in scope.names(Kind::Storage) {
+            let key = ObjectKey::new(Kind::Storage, name);
             let sftp = self.view.storages.get(name).and_then(|storage| storage.spec.sftp());
-            if sftp.is_some_and(|sftp| sftp.host_keys.is_empty()) {
+            let is_said = |alert: &Alert| {
+                alert.subject == key && alert.cause == Cause::Untrusted && alert.state == AlertState::Open
+            };
+
+            if sftp.is_some_and(|sftp| sftp.host_keys.is_empty()) && !alerts.iter().any(is_said) {
                 let message = Message::hinted(
                     format!("the host key of the server `{name}` is not trusted yet"),
                     "test the partner to see its fingerprint",
                 );
-                checks.push(Check::new(&ObjectKey::new(Kind::Storage, name), Failed, message));
-            } else if let Some(reason) = self.failed_storages.get(name) {
-                let message = Message::hinted(
-                    format!("the server `{name}` cannot be used"),
-                    "check that the partner has set up our login, and then test the partner",
-                );
-                let mut check = Check::new(&ObjectKey::new(Kind::Storage, name), Warning, message);
-                check.steps.push(reason.clone());
-                checks.push(check);
+                checks.push(Check::new(&key, Failed, message));
             }
         }
-
-        checks.extend(self.check_configuration(partner, scope));
-        checks.retain(|check| check.result <= Warning);
-        checks.sort_by_key(|check| check.result);
         checks
     }
 
-    /// Checks the accounts and the credentials of an enabled partner.
+    /// Returns a check for each object that keeps one of the partner's transfers from running.
+    fn check_transfers(&self, partner: &Name, scope: &Scope) -> Vec<Check> {
+        let mut pauses = Vec::from_iter(self.view.partner_pause(partner, self.now));
+        let mut stops = BTreeMap::new();
+
+        for transfer in scope.transfers.keys().filter_map(|name| self.view.transfers.get(name)) {
+            let key = ObjectKey::new(Kind::Transfer, &transfer.name);
+            let lease = self.view.operational.leases.get(&Transfer::job_id(&transfer.name));
+
+            if let Some(pause) = self.view.pause_of(transfer, self.now) {
+                pauses.push(pause);
+            } else if let Some(other) = self.view.partner_pausing(&transfer.spec) {
+                let detail = format!("{key} is paused, because partner `{other}` is disabled");
+                stops.insert(key, Message::hinted(detail, "enable that partner"));
+            } else if self.staleness.is_none() && lease.is_none_or(|lease| lease.node.is_none()) {
+                let detail = format!("{key} runs on no node");
+                stops.insert(key, Message::hinted(detail, "check the cluster if this lasts"));
+            }
+        }
+
+        for pause in pauses {
+            let message = match pause.until {
+                Some(end) => Message::new(format!("{} is paused until {}", pause.by, format_time(end))),
+                None => Message::hinted(format!("{} is paused", pause.by), "resume it"),
+            };
+            stops.insert(pause.by, message);
+        }
+
+        Vec::from_iter(
+            stops
+                .into_iter()
+                .map(|(key, message)| Check::new(&key, Warning, message)),
+        )
+    }
+
+    /// Checks the accounts, the folders and the credentials of an enabled partner.
     pub fn check_configuration(&self, partner: &Object<Partner>, scope: &Scope) -> Vec<Check> {
         let mut checks = self.check_setup(partner, scope);
         checks.extend(self.check_credentials(partner, scope));
@@ -191,6 +244,8 @@ impl Facts {
                 message,
             ));
         }
+
+        checks.extend(folders::check(&self.view, partner, scope));
 
         for key in scope.key_uses.keys().filter_map(|name| self.view.pgp_keys.get(name)) {
             if key.spec.revoked {
@@ -248,22 +303,6 @@ impl Facts {
         } else {
             check(Passed, Message::new(format!("{subject} is valid until {time}")))
         }
-    }
-
-    fn check_deadline(&self, name: &Name) -> Option<Check> {
-        let key = ObjectKey::new(Kind::ExpectedFile, name);
-        let Some(overdue) = &self.overdue else {
-            let detail =
-                format!("it is unknown whether the files for `{name}` are late, because the audit log cannot be read");
-            return Some(Check::new(
-                &key,
-                Warning,
-                Message::hinted(detail, "try again, or use another node"),
-            ));
-        };
-        let due = format_time(overdue.get(name)?.due);
-        let detail = format!("the files for `{name}` were due at {due} and have not arrived");
-        Some(Check::new(&key, Failed, Message::hinted(detail, "ask their sender")))
     }
 
     fn check_account(&self, partner: &Object<Partner>, account: &Object<Account>) -> Check {
@@ -338,33 +377,11 @@ impl Facts {
             );
         }
 
-        // A later change, such as enabling the partner, may have removed the cause.
-        if let Some((time, reason)) = self.failed_logins.get(&account.id)
-            && *time > partner.changed_at
-        {
-            let clause = format!("failed in its last attempt to log in: {reason}");
-            return check(
-                Warning,
-                &clause,
-                "check whether the attempt came from the partner's address",
-            );
-        }
-
         Check::new(
             &key,
             Passed,
             Message::new(format!("{key} can {action} on {}", services.join(", "))),
         )
-    }
-}
-
-/// Returns the health of a partner that has `problems`, the most urgent first.
-pub fn verdict(partner: &Partner, problems: &[Check]) -> PartnerHealth {
-    match problems.first() {
-        _ if !partner.enabled => PartnerHealth::Disabled,
-        None => PartnerHealth::Healthy,
-        Some(check) if check.result == Failed => PartnerHealth::Failing,
-        Some(_) => PartnerHealth::Warning,
     }
 }
 
@@ -388,41 +405,4 @@ fn is_about_hours(refusal: &AuthError) -> bool {
         refusal,
         AuthError::AccountHours(_) | AuthError::GroupHours(..) | AuthError::ServiceHours(_)
     )
-}
-
-fn held_by(status: &TransferStatus) -> u64 {
-    status
-        .report
-        .as_ref()
-        .map_or(0, |report| report.failed + report.in_doubt)
-}
-
-/// Returns the problems of a transfer that holds `held` files of the partner.
-fn check_transfer(status: &TransferStatus, held: u64) -> Vec<Check> {
-    let key = ObjectKey::new(Kind::Transfer, &status.name);
-    let check =
-        |result, clause: &str, hint: &str| Check::new(&key, result, Message::hinted(format!("{key} {clause}"), hint));
-    let mut checks = Vec::new();
-    match status.state {
-        TransferState::Blocked => {
-            let clause = format!("is blocked: {}", status.error.as_deref().unwrap_or_default());
-            checks.push(check(Failed, &clause, "correct the cause, and then test the partner"));
-        }
-        TransferState::Paused => checks.push(check(Warning, "is paused", "resume it")),
-        TransferState::Unassigned | TransferState::Unreachable => {
-            checks.push(check(
-                Warning,
-                "runs on no reachable node",
-                "check the cluster if this lasts",
-            ));
-        }
-        _ => {}
-    }
-
-    if held > 0 {
-        let clause = format!("could not deliver {}", plural(held, "file"));
-        checks.push(check(Failed, &clause, "correct the cause, and then resend or skip"));
-    }
-
-    checks
 }

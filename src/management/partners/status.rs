@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use argosy_api::partners::{FileRoute, PartnerCredential, PartnerStatus, PartnerSummaries, PartnerSummary};
+use argosy_api::partners::{Connection, FileRoute, PartnerCredential, PartnerStatus, PartnerSummaries, PartnerSummary};
 use argosy_model::access::Access;
-use argosy_model::catalog::{Kind, Object, ObjectKey, Partner, Pausable, StoragePath, Transfer, TransferDestination};
+use argosy_model::catalog::{Kind, Object, ObjectKey, Partner, Pausable, StoragePath, Transfer, TransferDestination, View};
 
 use crate::health::{self, Facts};
 use crate::scope::{Scope, Scopes, folders_of};
@@ -12,29 +12,55 @@ use crate::scope::{Scope, Scopes, folders_of};
 /// Returns the health and the most urgent problem of each partner.
 pub fn summarize(facts: &Facts) -> PartnerSummaries {
     let scopes = Scopes::find(&facts.view, facts.view.partners.keys().cloned().collect());
-    let held = facts.held_files(&scopes);
+    let alerts = facts.alerts.by_partner(&scopes);
+
     let partners = scopes.by_partner.iter().filter_map(|(name, scope)| {
         let partner = facts.view.partners.get(name)?;
-        let problems = facts.problems(partner, scope, &held);
+        let alerts = alerts.get(name).map(Vec::as_slice).unwrap_or_default();
+        let assessment = facts.assess(partner, scope, alerts);
+
         Some(PartnerSummary {
             name: name.clone(),
             company: partner.spec.company.clone(),
             pause: partner.spec.pause_at(facts.now).map(Into::into),
-            health: health::verdict(&partner.spec, &problems),
-            problem: problems.into_iter().next().map(|check| check.detail),
+            health: assessment.health,
+            problem: assessment.problem(),
+            connections: connections(&facts.view, partner, scope),
+            last_file: assessment.last_file,
         })
     });
+
     PartnerSummaries {
         partners: partners.collect(),
     }
 }
 
-/// Returns the status of a partner without its recent activity, and what concerns it.
+fn connections(view: &View, partner: &Object<Partner>, scope: &Scope) -> Vec<Connection> {
+    let mut accounts = scope.names(Kind::Account).filter_map(|name| view.accounts.get(name));
+
+    let mut connections = Vec::new();
+    if accounts.any(|account| !health::is_as2_only(partner, &account)) {
+        connections.push(Connection::Login);
+    }
+    if scope.names(Kind::Storage).next().is_some() {
+        connections.push(Connection::Server);
+    }
+    if partner.spec.as2.is_some() {
+        connections.push(Connection::As2);
+    }
+    connections
+}
+
+/// Returns the status of a partner without its due times and its recent activity, and what concerns it.
 pub fn describe(facts: &Facts, partner: &Object<Partner>) -> (PartnerStatus, Scope) {
     let mut scopes = Scopes::find(&facts.view, vec![partner.name.clone()]);
-    let held = facts.held_files(&scopes);
+    let alerts = facts
+        .alerts
+        .by_partner(&scopes)
+        .remove(&partner.name)
+        .unwrap_or_default();
     let scope = scopes.by_partner.remove(&partner.name).unwrap_or_default();
-    let problems = facts.problems(partner, &scope, &held);
+    let assessment = facts.assess(partner, &scope, &alerts);
 
     let credentials = facts
         .credentials(partner, &scope)
@@ -45,16 +71,15 @@ pub fn describe(facts: &Facts, partner: &Object<Partner>) -> (PartnerStatus, Sco
             name: credential.name,
             expires_at: credential.expires_at,
         });
-    let overdue = scope
-        .expected_files
-        .iter()
-        .filter_map(|name| facts.overdue.as_ref()?.get(name));
+
     let status = PartnerStatus {
-        health: health::verdict(&partner.spec, &problems),
-        problems,
+        health: assessment.health,
+        alerts: assessment.alerts,
+        problems: assessment.problems,
+        last_file: assessment.last_file,
         routes: file_routes(facts, partner, &scope),
         pause: partner.spec.pause_at(facts.now).map(Into::into),
-        expected_files: overdue.cloned().collect(),
+        expected_files: Vec::new(),
         credentials: credentials.collect(),
         objects: scope.objects.iter().cloned().map(Into::into).collect(),
         activity: None,
@@ -110,7 +135,7 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
             shared: !scope.owns(Kind::Transfer, name),
             paths: paths(&transfer.spec, destinations),
             folders: route_folders(&transfer.spec, destinations),
-            state: facts.transfers.get(name).map(|status| status.state),
+            state: facts.transfers.get(name).copied(),
         }));
     }
 

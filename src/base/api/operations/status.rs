@@ -232,6 +232,9 @@ pub struct Finding {
     /// Some of the accounts that it is known to affect.
     #[serde(default)]
     pub affects: Vec<String>,
+    /// The ID of the open alert that it stands for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alert: Option<String>,
 }
 
 /// The severity of a finding.

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::alerts::{AlertFile, Cause};
+use crate::alerts::{Alert, AlertFile, Cause};
 use crate::files::DueTime;
 use crate::options::{Count, DryRun, Paging, Revision};
 
@@ -94,6 +94,9 @@ pub struct TransferStatus {
     /// For each `expected-file` that names it, the next due time, and the previous one if its files are overdue.
     #[serde(default)]
     pub expected_files: Vec<DueTime>,
+    /// Its open and waiting alerts, and those of the servers that it uses. The most urgent comes first.
+    #[serde(default)]
+    pub alerts: Vec<Alert>,
     /// Missing while no node reports on the transfer.
     #[serde(flatten)]
     pub report: Option<TransferReport>,
@@ -120,7 +123,7 @@ pub enum TransferState {
     Waiting,
     /// It is scanning or delivering.
     Running,
-    /// It cannot work; see `error`.
+    /// It cannot work; see `error` and `alerts`.
     Blocked,
     /// It is paused, all jobs are, or its partner is paused or disabled.
     Paused,
@@ -191,6 +194,8 @@ pub const MAX_NOTED_FILES: usize = 50;
 pub enum TransferCommand {
     /// Starts a run, whatever the trigger, and replies at once with [`TransferReply::Started`].
     Run,
+    /// Ends every back-off without starting a run, and replies with [`TransferReply::Started`].
+    Continue,
     /// Changes nothing, and replies with [`TransferReply::Plan`].
     DryRun,
     /// Lists recorded files, and replies with [`TransferReply::Files`].

@@ -70,7 +70,7 @@ pub(super) fn adopt(facts: &Facts, found: &mut Findings, topic: Topic, fix: &str
 
         let node = subject.strip_prefix("node/");
         let severity = match finding.severity {
-            // Late and failed files are daily work.
+            // Alerts, such as those about late and failed files, are daily work.
             Severity::Urgent => continue,
             // Such a node is unreachable, or has the failures above.
             Severity::Problem if node.is_some() => continue,

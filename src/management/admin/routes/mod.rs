@@ -2,6 +2,7 @@
 
 pub mod accounts;
 mod activity;
+pub(crate) mod alerts;
 mod automation;
 mod cluster;
 mod configuration;
@@ -18,6 +19,7 @@ pub fn all() -> Vec<Route> {
     let subjects = [
         accounts::routes,
         activity::routes,
+        alerts::routes,
         automation::routes,
         cluster::routes,
         configuration::routes,

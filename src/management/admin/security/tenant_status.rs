@@ -80,6 +80,7 @@ fn visible_finding(view: &View, finding: Finding) -> Option<Finding> {
         subject: finding.subject,
         since: finding.since,
         affects: affects.collect(),
+        alert: finding.alert,
     })
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the complete admin API against a real catalog.
 
 mod access;
+mod alerts;
 mod approval;
 mod blueprints;
 mod callers;

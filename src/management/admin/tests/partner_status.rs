@@ -7,12 +7,14 @@ use parking_lot::Mutex;
 use super::*;
 
 /// Creates two partners, each with an account and a server.
-async fn populate(node: &TestNode) {
+pub(super) async fn populate(node: &TestNode) {
+    super::alerts::assign(node, "alerts", "cluster").await;
     node.put("storages/files", json!({ "root": "/srv/files" })).await;
     node.put("services/web", json!({ "type": "http", "port": 8080 })).await;
     for name in ["acme", "bolt"] {
         node.put(&format!("partners/{name}"), json!({})).await;
-        let home = json!({ "storage": "files", "folder": format!("/partners/{name}") });
+        let home =
+            json!({ "storage": "files", "folder": format!("/partners/{name}"), "grants": [{ "allow": ["all"] }] });
         let account = json!({ "partner": name, "home": home, "password": "correct horse battery" });
         node.put(&format!("accounts/{name}"), account).await;
         let server = json!({ "partner": name, "type": "webdav", "url": format!("https://{name}.example") });
@@ -20,7 +22,7 @@ async fn populate(node: &TestNode) {
     }
 }
 
-async fn add_transfers(node: &TestNode) {
+pub(super) async fn add_transfers(node: &TestNode) {
     let at = |storage: &str, path: &str| json!({ "storage": storage, "path": path });
     let visible = json!({ "storage": "acme", "path": "/watched", "temporary_name": "{id}.part" });
     let all_homes = json!({ "storage": "files", "path": "/partners", "recursive": true });
@@ -38,10 +40,11 @@ async fn add_transfers(node: &TestNode) {
             json!({ "source": source, "destinations": destinations }),
         )
         .await;
+        super::alerts::assign(node, "transfer", name).await;
     }
 }
 
-async fn get(node: &TestNode, path: &str) -> Value {
+pub(super) async fn get(node: &TestNode, path: &str) -> Value {
     let response = node.request("GET", &format!("/api/v1/{path}"), &[], "").await;
     assert_eq!(response.status, 200, "{}", response.text);
     response.body
@@ -121,4 +124,59 @@ async fn test_connects_and_writes_only_where_it_may() {
         "precondition-failed"
     );
     assert_eq!(take(), "");
+}
+
+#[tokio::test]
+async fn account_must_be_able_to_use_the_folders_of_its_routes() {
+    let allow = |path: &str, operations: Value| json!({ "path": path, "allow": operations });
+    let deny = |path: &str, operation: &str| json!({ "path": path, "deny": [operation] });
+    let inbox = allow("/inbox", json!(["list", "write"]));
+    let outbox = allow("/outbox", json!(["list", "read"]));
+    let all = allow("/", json!(["all"]));
+
+    #[rustfmt::skip]
+    let cases = [
+        (json!([inbox, outbox]), json!([]), None),
+        (json!([{ "glob": "/inbox/*.csv", "allow": ["write"] }, outbox]), json!([]), None),
+        (json!([]), json!([inbox, outbox]), None),
+        (json!([allow("/", json!(["list"]))]), json!([]), Some("has no folder")),
+        (json!([outbox]), json!([]), Some("cannot upload to /inbox")),
+        (json!([inbox]), json!([]), Some("cannot download from /outbox")),
+        (json!([all]), json!([deny("/inbox", "write")]), Some("cannot upload to /inbox")),
+        (json!([all, { "glob": "/outbox/**", "deny": ["read"] }]), json!([]), Some("cannot download from /outbox")),
+    ];
+
+    let node = TestNode::new();
+    populate(&node).await;
+    let at = |path: &str| json!({ "storage": "files", "path": path });
+    for (name, source, destination) in [
+        ("in", at("/partners/acme/inbox"), at("/erp/in")),
+        ("out", at("/erp/out"), at("/partners/acme/outbox")),
+        // Our side fills this folder, although it is in the partner's home.
+        ("push", at("/partners/acme/push"), json!({ "storage": "acme" })),
+    ] {
+        let transfer = json!({ "partner": "acme", "source": source, "destinations": [destination] });
+        node.put(&format!("transfers/{name}"), transfer).await;
+    }
+
+    for (own, inherited, expected) in cases {
+        node.put("groups/partners", json!({ "grants": inherited })).await;
+        let home = json!({ "storage": "files", "folder": "/partners/acme", "grants": own });
+        let patch = spec(&json!({ "home": home, "groups": ["partners"] }));
+        let patched = node.request("PATCH", "/api/v1/accounts/acme", &[], &patch).await;
+        assert_eq!(patched.status, 200, "{}", patched.text);
+
+        let test = node.request("POST", "/api/v1/partners/acme/test", &[], "{}").await;
+        let first = &test.body["checks"][0];
+        assert_eq!(
+            first["result"] == "failed",
+            expected.is_some(),
+            "{own} {inherited}: {}",
+            test.text
+        );
+        assert!(
+            first.to_string().contains(expected.unwrap_or_default()),
+            "{own}: {first}"
+        );
+    }
 }

@@ -21,7 +21,7 @@ use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
 use crate::output::{self, ColumnOf, Format, describe, format_time, one_line};
 use crate::resource::read::warn_of_unknown_partners;
-use crate::{Context, Run, parse};
+use crate::{Context, Run, alert, parse};
 
 const STATES: &[&str] = &[
     "arrived",
@@ -45,7 +45,8 @@ const COLUMNS: &[ColumnOf<TrackedFile>] = &[
     ("NOW AT", |file| {
         file.copies.iter().map(|copy| copy.location.to_string()).collect()
     }),
-    ("REASON", |file| json!(file.reason)),
+    ("REASON", |file| json!(alert::reason_of(file))),
+    ("NEXT", |file| json!(file.explanation.as_ref().map(alert::next_step))),
 ];
 
 const DUE_COLUMNS: &[ColumnOf<DueTime>] = &[
@@ -317,8 +318,14 @@ fn render(file: &TrackedFile) -> String {
         ("State", file.state.to_string()),
     ];
 
+    if let Some(explanation) = &file.explanation {
+        lines.push(("Reason", one_line(&explanation.summary)));
+        lines.extend(alert::details(explanation));
+    } else {
+        lines.extend(file.reason.iter().map(|reason| ("Reason", one_line(reason))));
+    }
+
     lines.extend(file.partners.iter().map(|partner| ("Partner", partner.to_string())));
-    lines.extend(file.reason.iter().map(|reason| ("Reason", one_line(reason))));
     lines.extend(file.copies.iter().map(|copy| {
         (
             "Now at",

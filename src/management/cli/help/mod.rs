@@ -19,7 +19,7 @@ use crate::resource::types;
 pub const SUBJECTS: &[(&str, &str)] = &[
     (
         "Daily commands",
-        "status partner file account group transfer session events report console",
+        "status alert partner file account group transfer session events report console",
     ),
     (
         "Server commands",

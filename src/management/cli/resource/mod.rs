@@ -168,6 +168,7 @@ fn add_verbs(group: Command, place: Place) -> Command {
     let list = ListArgs::augment_args(Command::new("list")).about(format!("List {plural}"));
     let list = list.mut_arg("tenant", |arg| arg.hide(!metadata.allows_tenant || kind == Kind::Totp));
     let list = list.mut_arg("partner", |arg| arg.hide(!metadata.allows_partner));
+    let list = list.mut_arg("health", |arg| arg.hide(kind != Kind::Partner));
 
     let mut verbs = Vec::new();
     if metadata.singleton.is_some() {
@@ -425,6 +426,7 @@ pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<()
     })?;
     let mut objects: Vec<_> = objects.iter().map(|object| json!(object)).collect();
     (extension.add_status)(context, &mut objects).await?;
+    filter.retain_by_status(kind, &mut objects)?;
     let mut rows: Vec<_> = objects.iter().cloned().flat_map(extension.rows).collect();
     let mut columns = kind.metadata().columns.to_vec();
     columns.extend(crate::pause::add_column(&mut rows).then_some(("PAUSED", "pause")));

@@ -6,6 +6,7 @@ use argosy_api::ProblemCode;
 use argosy_api::changes::{GetRevision, RevisionPage};
 use argosy_api::objects::{GetObject, ListObjects, NamePattern, Object};
 use argosy_api::options::{Consistency, Paging, ReadOptions};
+use argosy_api::partners::{PartnerHealth, PartnerSummary};
 use argosy_model::catalog::{Kind, ObjectId};
 use argosy_model::ids::Name;
 use argosy_model::schema::for_display;
@@ -16,7 +17,9 @@ use crate::client::Reply;
 use crate::error::CliError;
 use crate::output::{self, Format};
 use crate::parse::ValueError;
-use crate::{Context, kinds, limits};
+use crate::{Context, kinds, limits, parse};
+
+const HEALTH_VALUES: &[&str] = &["healthy", "unused", "warning", "failing", "disabled"];
 
 /// Options of every read command.
 #[derive(Debug, Clone, Copy, Default, Args)]
@@ -41,6 +44,9 @@ pub struct ListArgs {
     /// Filter by partner
     #[arg(long, value_name = "NAME")]
     partner: Option<String>,
+    /// Filter by health, comma-separated
+    #[arg(long, value_name = "HEALTH", value_delimiter = ',', ignore_case = true, value_parser = parse::one_of::<PartnerHealth>(HEALTH_VALUES))]
+    health: Vec<PartnerHealth>,
     #[command(flatten)]
     read: ReadArgs,
 }
@@ -63,6 +69,22 @@ impl ListArgs {
             conditions: vec![(name.to_owned(), value.to_owned())],
             ..Self::default()
         }
+    }
+
+    /// Applies the filter that needs the `status` of the objects.
+    pub fn retain_by_status(&self, kind: Kind, objects: &mut Vec<Value>) -> Result<(), CliError> {
+        if self.health.is_empty() {
+            return Ok(());
+        }
+        if kind != Kind::Partner {
+            return Err(CliError::usage("--health applies only to partners"));
+        }
+
+        objects.retain(|object| {
+            let health = &object[field!(Object, status)][field!(PartnerSummary, health)];
+            self.health.iter().any(|wanted| *health == wanted.to_string())
+        });
+        Ok(())
     }
 }
 

@@ -82,6 +82,18 @@ impl TransferRun {
                 self.queue.retry_now();
                 Ok(TransferReply::Started(now))
             }
+            TransferCommand::Continue => {
+                for endpoint in config.endpoints.values() {
+                    endpoint.end_backoff();
+                }
+                self.queue.retry_now();
+
+                // A scan outside its schedule would take new files.
+                if config.spec.trigger.is_continuous() {
+                    self.request_scan();
+                }
+                Ok(TransferReply::Started(self.node.clock.now()))
+            }
             TransferCommand::DryRun => self.plan(&config).await.map(TransferReply::Plan),
             TransferCommand::List { state, after, limit } => {
                 self.list(state, after, limit).await.map(TransferReply::Files)

@@ -93,7 +93,9 @@ impl Resource for Partner {
         columns: &[
             ("NAME", "name"),
             ("COMPANY", "spec.company"),
+            ("CONNECTION", "status.connections"),
             ("HEALTH", "status.health"),
+            ("LAST FILE", "status.last_file"),
             ("PROBLEM", "status.problem"),
         ],
         example: "\

@@ -11,7 +11,6 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_audit::tracking::{FileCursor, FileSearch, Viewer};
 use argosy_events::filter::Filter;
 use argosy_events::partners::PartnerFilter;
-use argosy_events::prose::format_time;
 use argosy_events::{Allowance, Event, FileOrigin};
 use argosy_model::catalog::{Kind, OverwriteRule, StoragePath};
 use argosy_model::clock::UnixMillis;
@@ -24,6 +23,7 @@ use super::events::{invalid_filter, record, search_failed};
 use crate::AdminApi;
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::{self, page_size};
+use crate::routes::alerts::files::present;
 use crate::security::budgets;
 use crate::security::tenants::redact_file;
 
@@ -98,10 +98,7 @@ async fn list(
     record(&call, "files", &page);
 
     let mut page = page?;
-    let view = call.view();
-    page.files
-        .iter_mut()
-        .for_each(|file| redact_file(&call.caller, &view, file));
+    present(&call, &mut page.files);
     Ok(TrackedFiles { gaps, ..page })
 }
 
@@ -127,28 +124,36 @@ async fn find(call: &Call, id: &str) -> Result<TrackedFile, Problem> {
 async fn show(call: Call, GetFile { id }: GetFile) -> Result<TrackedFile, Problem> {
     let file = find(&call, &id).await;
     record(&call, "file", &file);
-    file
+
+    let mut file = file?;
+    present(&call, std::slice::from_mut(&mut file));
+    Ok(file)
 }
 
 async fn resend(call: Call, ResendFiles { selection }: ResendFiles) -> Result<Resends, Problem> {
     call.confirm_role().await?;
+    Ok(resend_selection(&call, selection).await)
+}
+
+/// Sends files again for a caller whose role has been confirmed.
+pub(crate) async fn resend_selection(call: &Call, selection: ResendSelection) -> Resends {
     let ids = BTreeSet::from_iter(selection.ids.iter().map(|id| id.to_lowercase()));
     let mut replacements = Vec::new();
     if ids.len() > 1 {
-        let lookups: Vec<_> = ids.iter().map(|id| find(&call, id).boxed()).collect();
+        let lookups: Vec<_> = ids.iter().map(|id| find(call, id).boxed()).collect();
         let files: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_RESENDS).collect().await;
         // `resend_one` reports the errors.
         for file in files.into_iter().flatten() {
-            replacements.extend(list_replacements(&call, &file, &selection));
+            replacements.extend(list_replacements(call, &file, &selection));
         }
     }
     let requests: Vec<_> = ids
         .into_iter()
-        .map(|id| resend_one(&call, &selection, &replacements, id).boxed())
+        .map(|id| resend_one(call, &selection, &replacements, id).boxed())
         .collect();
-    Ok(Resends {
+    Resends {
         files: stream::iter(requests).buffered(CONCURRENT_RESENDS).collect().await,
-    })
+    }
 }
 
 /// A delivery of the file `id` that a request would repeat with `overwrite: replace`.
@@ -364,27 +369,9 @@ async fn due_times(call: Call, ListDeadlines { filter, period }: ListDeadlines) 
     Ok(found)
 }
 
-/// Returns a finding for each `expected-file` whose files are overdue or cannot arrive.
-pub(crate) async fn warnings(api: &AdminApi) -> Vec<Finding> {
+/// Returns a finding for each `expected-file` whose files cannot arrive.
+pub(crate) fn warnings(api: &AdminApi) -> Vec<Finding> {
     let view = api.node.view();
-    let overdue = api
-        .try_index(|index| deadlines::overdue(index, &view, None).boxed())
-        .await
-        .unwrap_or_default();
-    let overdue = overdue.into_iter().map(|due| Finding {
-        affects: Vec::from_iter(due.account.as_ref().map(Name::to_string)),
-        since: Some(due.due),
-        ..Finding::about(
-            Kind::ExpectedFile,
-            &due.deadline,
-            format!(
-                "the files for {} were due at {} and have not arrived",
-                due.deadline,
-                format_time(due.due)
-            ),
-        )
-    });
-
     let unmounted = view
         .expected_files
         .values()
@@ -398,7 +385,7 @@ pub(crate) async fn warnings(api: &AdminApi) -> Vec<Finding> {
         Some(Finding::about(Kind::ExpectedFile, &object.name, message))
     });
 
-    overdue.chain(unmounted).collect()
+    unmounted.collect()
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use argosy_api::files::{TrackingFilter, TrackingState};
 use argosy_api::options::Count;
 use argosy_api::transfers::{
     FileAction, FilePage, FileSelection, ForgetFiles, GetTransferStatus, ListTransferFiles, ListTransferStatus,
@@ -11,12 +10,11 @@ use argosy_api::transfers::{
     TransferError, TransferHistory, TransferReply, TransferReport, TransferState, TransferStatus, TransferStatuses,
 };
 use argosy_api::{Problem, ProblemCode};
-use argosy_audit::tracking::{FileSearch, Scope, Topic, Viewer};
+use argosy_audit::tracking::{Scope, Topic};
 use argosy_events::Event;
 use argosy_model::catalog::tables::change_requests::Person;
 use argosy_model::catalog::{AdminRole, Kind, Object, Transfer, View};
 use argosy_model::clock::UnixMillis;
-use argosy_model::health::Finding;
 use argosy_model::ids::Name;
 use argosy_node::peers::{CallError, MemberResponse};
 use argosy_reports::deadlines;
@@ -26,10 +24,8 @@ use tokio::time::Instant;
 use crate::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, REPORTS_ROUTE};
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::{current_view, find, page_size};
+use crate::routes::alerts;
 use crate::{AdminApi, limits};
-
-/// Maximum number of files that are read to tell whom a finding affects.
-const MAX_EXAMINED_FILES: u64 = 50;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -105,18 +101,26 @@ fn describe(
         report,
         history: None,
         expected_files: Vec::new(),
+        alerts: Vec::new(),
     }
 }
 
-pub(crate) async fn statuses(api: &AdminApi, view: &View, role: AdminRole) -> Vec<TransferStatus> {
+/// Asks the nodes about the transfers that the caller may see.
+pub(crate) async fn statuses(call: &Call) -> Vec<TransferStatus> {
+    let view = call.view();
     if view.transfers.is_empty() {
         return Vec::new();
     }
-    let nodes = api.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
-    view.transfers
+
+    let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
+    let mut statuses: Vec<_> = view
+        .transfers
         .values()
-        .map(|transfer| describe(view, transfer, &nodes, role, api.node.clock.now()))
-        .collect()
+        .map(|transfer| describe(&view, transfer, &nodes, call.caller.rights.role, call.node.clock.now()))
+        .collect();
+
+    alerts::add_to_transfers(call, &mut statuses);
+    statuses
 }
 
 async fn add_history(call: &Call, statuses: &mut [TransferStatus]) -> Option<()> {
@@ -159,83 +163,8 @@ async fn add_expected_files(call: &Call, statuses: &mut [TransferStatus]) {
     }
 }
 
-/// Adds the senders of the latest `count` files that `transfer` has in one of `states`, and since when the first is held.
-async fn with_files(
-    api: &AdminApi,
-    mut finding: Finding,
-    transfer: Name,
-    states: &[TrackingState],
-    count: u64,
-) -> Finding {
-    let filter = TrackingFilter {
-        transfer: Some(transfer.to_string()),
-        state: states.to_vec(),
-        ..TrackingFilter::default()
-    };
-    let search = FileSearch {
-        filter,
-        limit: count.min(MAX_EXAMINED_FILES) as usize,
-        ..FileSearch::default()
-    };
-
-    let files = api
-        .try_index(|index| index.files(Viewer::Cluster, search).boxed())
-        .await
-        .unwrap_or_default()
-        .files;
-    let held = files
-        .iter()
-        .flat_map(|file| &file.deliveries)
-        .filter(|delivery| delivery.transfer == transfer && delivery.state.is_held());
-    finding.since = held.map(|delivery| delivery.changed_at).min();
-    finding.affects = Vec::from_iter(std::collections::BTreeSet::from_iter(
-        files.into_iter().filter_map(|file| file.sender),
-    ));
-    finding
-}
-
-/// Returns one line for each way in which a transfer needs attention.
-pub(crate) async fn warnings(api: &AdminApi) -> Vec<Finding> {
-    let mut warnings = Vec::new();
-    for status in statuses(api, &api.node.view(), AdminRole::Viewer).await {
-        let (name, Some(report)) = (status.name, status.report) else {
-            continue;
-        };
-
-        let finding = |message| Finding::about(Kind::Transfer, &name, message);
-        let error = if status.state == TransferState::Blocked {
-            status.error
-        } else {
-            None
-        };
-        if let Some(error) = error {
-            let blocked = finding(format!("transfer {name} is blocked: {error}"));
-            warnings.push(with_files(api, blocked, name.clone(), &[TrackingState::Waiting], u64::MAX).boxed());
-        }
-
-        if let count @ 1.. = report.failed + report.in_doubt {
-            let held = finding(format!(
-                "transfer {name} holds files ({} failed, {} in doubt); run `argosy transfer status {name}`",
-                report.failed, report.in_doubt
-            ));
-            warnings.push(
-                with_files(
-                    api,
-                    held,
-                    name.clone(),
-                    &[TrackingState::Failed, TrackingState::InDoubt],
-                    count,
-                )
-                .boxed(),
-            );
-        }
-    }
-
-    futures_util::future::join_all(warnings).await
-}
-
 async fn status_of_all(call: Call, _: ListTransferStatus) -> Result<TransferStatuses, Problem> {
-    let mut transfers = statuses(&call, &call.view(), call.caller.rights.role).await;
+    let mut transfers = statuses(&call).await;
     add_history(&call, &mut transfers).await;
     add_expected_files(&call, &mut transfers).await;
     Ok(TransferStatuses { transfers })
@@ -250,6 +179,7 @@ async fn status(call: Call, GetTransferStatus { name }: GetTransferStatus) -> Re
     let transfer = find(&view.transfers, &name)?;
     let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
     let mut status = describe(&view, &transfer, &nodes, call.caller.rights.role, call.node.clock.now());
+    alerts::add_to_transfers(&call, std::slice::from_mut(&mut status));
     add_history(&call, std::slice::from_mut(&mut status)).await;
     add_expected_files(&call, std::slice::from_mut(&mut status)).await;
     Ok(status)
@@ -317,7 +247,7 @@ pub(crate) async fn execute(api: &AdminApi, name: &Name, command: TransferComman
 }
 
 /// Like [`execute`], and records the request as `action`.
-async fn execute_and_record(
+pub(crate) async fn execute_and_record(
     call: &Call,
     name: &Name,
     action: &'static str,

@@ -190,7 +190,7 @@ async fn revoke(api: &AdminApi, session: &AdminSession, origin: Origin) -> Resul
     committed.map(drop).map_err(commit_problem)
 }
 
-fn commit_problem(error: CommitError) -> Problem {
+pub(super) fn commit_problem(error: CommitError) -> Problem {
     match error {
         CommitError::Rejected(rejection) => problem::from_rejection(&rejection),
         CommitError::Propose(error) => problem::from_propose(&error),

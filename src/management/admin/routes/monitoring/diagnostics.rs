@@ -16,7 +16,7 @@ use argosy_crypto::keys;
 use argosy_events::{AdminRequest, Event};
 use argosy_model::access::{Access, Decision};
 use argosy_model::catalog::{
-    IdentityProvider, Kind, Object, ObjectKey, Operation, Storage, Transaction, View, inherit,
+    AdminRole, IdentityProvider, Kind, Object, ObjectKey, Operation, Partner, Storage, Transaction, View, inherit,
 };
 use argosy_model::identity::NoAccount;
 use argosy_model::ids::Name;
@@ -48,7 +48,7 @@ pub type StorageTester =
 pub type As2Tester = Arc<dyn Fn(Name) -> BoxFuture<'static, TestReport> + Send + Sync>;
 
 /// Describes a test and its result for the event journal.
-pub(crate) fn audit(call: &Call, report: &TestReport) -> AdminRequest {
+fn audit(call: &Call, report: &TestReport) -> AdminRequest {
     call.caller
         .audit(&report.error.as_ref().map(Problem::failed).map_or(Ok(()), Err))
 }
@@ -171,6 +171,29 @@ pub(crate) async fn run_storage_test(
         },
     );
     test
+}
+
+/// Sends a test message to an AS2 partner, and records that.
+pub(crate) async fn run_as2_test(call: &Call, partner: &Object<Partner>) -> TestReport {
+    let report = (call.as2_tester)(partner.name.clone()).await;
+
+    let event = Event::As2PartnerTested {
+        request: audit(call, &report),
+        partner: partner.name.clone(),
+    };
+    call.node.journal.record_for(Some(partner.id), event);
+    report
+}
+
+/// Returns whether the caller may test storages and AS2 partners: an owner may, and so may an operator of their tenant.
+pub(crate) async fn may_test_servers(call: &Call) -> Result<bool, Problem> {
+    let role = call.caller.rights.needed_for(AdminRole::Owner);
+    if call.caller.rights.role < role {
+        return Ok(false);
+    }
+
+    call.caller.confirm_role(call, role).await?;
+    Ok(true)
 }
 
 async fn test_scanner(call: Call, TestScanner { name, options }: TestScanner) -> Result<TestReport, Problem> {

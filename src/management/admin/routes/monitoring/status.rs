@@ -37,11 +37,9 @@ async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
 pub(crate) async fn of_cluster(call: &Call) -> Status {
     let status = call.node.status();
     let revision = call.node.view().revision;
-    let (reports, handler_warnings, transfer_warnings, file_warnings) = tokio::join!(
+    let (reports, handler_warnings) = tokio::join!(
         call.node.member_reports(limits::PEER_DEADLINE),
         crate::routes::automation::event_handler::warnings(call),
-        crate::routes::automation::transfer::warnings(call),
-        crate::routes::activity::file::warnings(call)
     );
 
     let view = call.node.view();
@@ -58,7 +56,8 @@ pub(crate) async fn of_cluster(call: &Call) -> Status {
         (call.health.warnings)(),
     ]
     .concat();
-    let urgent = [transfer_warnings, file_warnings].concat();
+    let urgent = crate::routes::activity::file::warnings(call);
+    let alerts = crate::routes::alerts::findings(call);
 
     // After a restore, the files must be back before the jobs are resumed.
     let mut problems = crate::routes::storages::storage::problems(&view);
@@ -103,7 +102,6 @@ pub(crate) async fn of_cluster(call: &Call) -> Status {
         );
     }
 
-    let messages = |findings: &[Finding]| findings.iter().map(|finding| finding.message.clone()).collect();
     let rate = |findings: Vec<Finding>, severity| {
         findings.into_iter().map(
             move |Finding {
@@ -124,9 +122,13 @@ pub(crate) async fn of_cluster(call: &Call) -> Status {
                 severity,
                 message,
                 subject,
+                alert: None,
             },
         )
     };
+
+    let mut warning_messages = Vec::from_iter(alerts.iter().map(|finding| finding.message.clone()));
+    warning_messages.extend(urgent.iter().chain(&warnings).map(|finding| finding.message.clone()));
 
     let is_reachable = |id| reports.iter().any(|report| report.id == id && report.result.is_ok());
     Status {
@@ -143,9 +145,10 @@ pub(crate) async fn of_cluster(call: &Call) -> Status {
             (true, false) => ClusterState::Degraded,
             (true, true) => ClusterState::Healthy,
         },
-        problems: messages(&problems),
-        warnings: messages(&[&urgent[..], &warnings].concat()),
+        problems: problems.iter().map(|finding| finding.message.clone()).collect(),
+        warnings: warning_messages,
         findings: rate(problems, Severity::Problem)
+            .chain(alerts)
             .chain(rate(urgent, Severity::Urgent))
             .chain(rate(warnings, Severity::Warning))
             .collect(),

@@ -131,9 +131,8 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
 async fn unfinished_deliveries(call: &Call, transaction: &Transaction) -> Vec<String> {
     let keys = Vec::from_iter(transaction.keys());
     let mut clauses = Vec::new();
-    let view = call.view();
 
-    for status in statuses(call, &view, call.caller.rights.role).await {
+    for status in statuses(call).await {
         let key = ObjectKey::new(Kind::Transfer, &status.name);
         if !keys.contains(&key) {
             continue;

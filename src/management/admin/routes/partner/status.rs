@@ -24,8 +24,9 @@ use crate::limits;
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::find;
 use crate::routes::activity::file;
+use crate::routes::alerts::files::present;
+use crate::routes::automation::transfer;
 use crate::security::budgets::check_audit;
-use crate::security::tenants::redact_file;
 
 /// Number of files and of logins that are listed.
 const RECENT: usize = 10;
@@ -60,7 +61,11 @@ async fn show(call: Call, GetPartnerStatus { name }: GetPartnerStatus) -> Result
     let id = partner.id;
     let is_auditor = call.caller.rights.role >= AdminRole::Auditor;
     let gaps = file::gaps(&call).await.unwrap_or_default();
-    let facts = facts::read(&call).boxed().await;
+
+    let mut facts = facts::read(&call).boxed().await;
+    for status in transfer::statuses(&call).boxed().await {
+        facts.transfers.insert(status.name, status.state);
+    }
 
     let permit = call.review_permits.acquire().await;
     let described = blocking(move || {
@@ -70,7 +75,7 @@ async fn show(call: Call, GetPartnerStatus { name }: GetPartnerStatus) -> Result
     let (mut status, scope) = described.await.map_err(Problem::internal)?;
 
     status.gaps = gaps;
-    add_due_times(&call, id, &scope, &mut status.expected_files).await;
+    status.expected_files = due_times(&call, id, &scope).await;
 
     if is_auditor && let Err(problem) = check_audit(&call, call.caller.party().as_ref(), Allowance::Ordinary) {
         // The read could not be recorded.
@@ -90,6 +95,7 @@ async fn show(call: Call, GetPartnerStatus { name }: GetPartnerStatus) -> Result
     }
 
     let gaps = &mut status.gaps;
+    gaps.extend(shorten(&mut status.alerts, "alerts"));
     gaps.extend(shorten(&mut status.problems, "problems"));
     gaps.extend(shorten(&mut status.routes, "routes"));
     gaps.extend(shorten(&mut status.expected_files, "due times"));
@@ -106,12 +112,19 @@ fn shorten<T>(entries: &mut Vec<T>, noun: &str) -> Option<String> {
     (count > MAX_ENTRIES).then(|| format!("only {MAX_ENTRIES} of {count} {noun} are listed"))
 }
 
-/// Adds the next due times and the latest of today to the overdue ones in `all`.
-async fn add_due_times(call: &Call, partner: ObjectId, scope: &Scope, all: &mut Vec<DueTime>) {
+/// Returns the overdue and the next due times, and the latest of today.
+async fn due_times(call: &Call, partner: ObjectId, scope: &Scope) -> Vec<DueTime> {
     if scope.expected_files.is_empty() {
-        return;
+        return Vec::new();
     }
+
     let view = call.view();
+    let mut all = call
+        .try_index(|index| deadlines::overdue(index, &view, call.caller.tenants()).boxed())
+        .await
+        .unwrap_or_default();
+    all.retain(|due| scope.expected_files.contains(&due.deadline));
+
     let now = call.node.clock.now();
     let period = now.start_of_day(&view.settings().zone(), 0)..UnixMillis(i64::MAX);
     let found = call
@@ -123,6 +136,7 @@ async fn add_due_times(call: &Call, partner: ObjectId, scope: &Scope, all: &mut 
             all.push(due);
         }
     }
+    all
 }
 
 async fn activity(call: &Call, partner: ObjectId, scope: &Scope) -> Option<PartnerActivity> {
@@ -153,7 +167,6 @@ async fn files(
     since: Option<UnixMillis>,
     states: &[TrackingState],
 ) -> Option<Vec<TrackedFile>> {
-    let view = call.view();
     let search = FileSearch {
         filter: TrackingFilter {
             partner: Some(partner.to_string()),
@@ -169,9 +182,7 @@ async fn files(
         .try_index(|index| index.files(file::viewer(call), search).boxed())
         .await?
         .files;
-    for file in &mut files {
-        redact_file(&call.caller, &view, file);
-    }
+    present(call, &mut files);
     Some(files)
 }
 

@@ -5,17 +5,16 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_api::alerts::{Alert, AlertState, Cause};
 use argosy_api::diagnostics::{StorageTest, StorageTestOptions, TestReport};
 use argosy_api::partners::CheckResult::{Failed, Passed, Skipped, Warning};
 use argosy_api::partners::{Check, PartnerTest, TestPartner};
 use argosy_api::{Problem, ProblemCode};
-use argosy_events::Event;
 use argosy_events::party::spawn;
-use argosy_model::catalog::{
-    AdminRole, Kind, Listings, Object, ObjectKey, Partner, Secret, Storage, StoragePath, View,
-};
+use argosy_model::catalog::{Kind, Listings, Object, ObjectKey, Partner, Secret, Storage, StoragePath, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_partners::alerts::hidden_alert;
 use argosy_partners::health::{Facts, MAX_ENTRIES};
 use argosy_partners::scope::{Scope, Scopes, folders_of, is_foreign};
 use argosy_steps::openpgp::{Key, KeyUse};
@@ -28,7 +27,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{current_view, find};
-use crate::routes::monitoring::diagnostics::{audit, run_storage_test};
+use crate::routes::alerts;
+use crate::routes::monitoring::diagnostics::{may_test_servers, run_as2_test, run_storage_test};
 use crate::routes::storages::storage::is_restricted;
 
 /// Time for all checks together. It is shorter than that for a request.
@@ -71,12 +71,10 @@ struct Tester {
 
 async fn test(call: Call, TestPartner { name, options }: TestPartner) -> Result<PartnerTest, Problem> {
     call.confirm_role().await?;
-    let role = call.caller.rights.needed_for(AdminRole::Owner);
-    let may_connect = call.caller.rights.role >= role;
-    if may_connect {
-        call.caller.confirm_role(&call, role).await?;
-    }
-    let view = current_view(&call).await?;
+    let may_connect = may_test_servers(&call).await?;
+    current_view(&call).await?;
+    let facts = Facts::new(alerts::reader(&call), call.node.clock.now(), call.authenticator.clone());
+    let view = facts.view.clone();
     let partner = find(&view.partners, &name)?;
     if !partner.spec.enabled {
         let problem = Problem::new(
@@ -85,7 +83,6 @@ async fn test(call: Call, TestPartner { name, options }: TestPartner) -> Result<
         );
         return Err(problem.with_hint(format!("run `argosy partner enable {name}`")));
     }
-    let facts = Facts::of_configuration(view.clone(), call.node.clock.now(), call.authenticator.clone());
     let tester = Tester {
         call: Arc::new(call),
         view,
@@ -98,12 +95,32 @@ async fn test(call: Call, TestPartner { name, options }: TestPartner) -> Result<
     let examined = blocking(move || {
         let _permit = permit;
         let mut scopes = Scopes::find(&facts.view, vec![name]);
+        let concerning = facts
+            .alerts
+            .by_partner(&scopes)
+            .remove(&partner.name)
+            .unwrap_or_default();
         let scope = scopes.by_partner.remove(&partner.name).unwrap_or_default();
-        let checks = facts.check_configuration(&partner, &scope);
+        let mut checks = facts.check_configuration(&partner, &scope);
+
+        let mut open = Vec::new();
+        let mut has_hidden = false;
+        for (id, alert) in concerning
+            .into_iter()
+            .filter(|(_, alert)| alert.state() == AlertState::Open)
+        {
+            if facts.alerts.covers(&alert.subject) {
+                open.push(facts.alerts.describe(id, alert));
+            } else {
+                has_hidden = true;
+            }
+        }
+        checks.extend(has_hidden.then(|| hidden_alert(&partner.name, Warning)));
+
         let storages = storages(&facts.view, &partner.name, &scopes, &scope);
-        (checks, storages, scope.key_uses)
+        (checks, open, storages, scope.key_uses)
     });
-    let (mut checks, storages, key_uses) = examined.await.map_err(Problem::internal)?;
+    let (mut checks, mut open, storages, key_uses) = examined.await.map_err(Problem::internal)?;
     let mut tasks = vec![tester.bounded(Kind::Partner, &tester.partner.name, tester.as2().boxed())];
     for (name, uses) in &key_uses {
         tasks.push(tester.bounded(Kind::PgpKey, name, tester.key(name, uses.clone()).boxed()));
@@ -113,12 +130,36 @@ async fn test(call: Call, TestPartner { name, options }: TestPartner) -> Result<
     }
     let results: Vec<Vec<Check>> = stream::iter(tasks).buffered(CONCURRENT_CHECKS).collect().await;
     checks.extend(results.into_iter().flatten());
+
+    open.retain(|alert| !is_tested(alert, &checks));
+    checks.extend(open.into_iter().map(of_alert));
+
     checks.sort_by_key(|check| check.result);
     checks.truncate(MAX_ENTRIES);
     Ok(PartnerTest {
         node: tester.call.node.name.clone(),
         checks,
     })
+}
+
+/// Returns whether `checks` have a newer result than `alert`.
+fn is_tested(alert: &Alert, checks: &[Check]) -> bool {
+    let is_server = alert.cause.is_outage() && alert.cause != Cause::Full;
+    let has_result = |check: &Check| check.object == alert.subject && matches!(check.result, Passed | Failed);
+    alert.cause == Cause::Misconfigured || (is_server && checks.iter().any(has_result))
+}
+
+/// Converts an open alert. It does not fail the test, which is about whether further files can be exchanged.
+fn of_alert(alert: Alert) -> Check {
+    let remedy = alert.explanation.remedies.first();
+
+    Check {
+        object: alert.subject,
+        result: Warning,
+        hint: remedy.map(|remedy| format!("run `{}`", remedy.command)),
+        detail: alert.explanation.summary,
+        steps: Vec::new(),
+    }
 }
 
 /// Returns the storages to test, with their folders. Of a shared transfer, only the partner's end is tested.
@@ -224,15 +265,7 @@ impl Tester {
         let call = self.call.clone();
         let partner = self.partner.clone();
         // The task outlasts the deadline, so that every message is recorded.
-        let task = spawn(async move {
-            let report = (call.as2_tester)(partner.name.clone()).await;
-            let event = Event::As2PartnerTested {
-                request: audit(&call, &report),
-                partner: partner.name.clone(),
-            };
-            call.node.journal.record_for(Some(partner.id), event);
-            report
-        });
+        let task = spawn(async move { run_as2_test(&call, &partner).await });
         vec![of_report(&key, SUBJECT, task.await.unwrap_or_else(|_| interrupted()))]
     }
 

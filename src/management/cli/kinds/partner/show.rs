@@ -12,10 +12,10 @@ use argosy_util::text::format_size;
 use serde_json::{Value, json};
 
 use super::{contacts, test};
-use crate::Context;
 use crate::error::CliError;
 use crate::output::one_line;
 use crate::resource::read;
+use crate::{Context, alert};
 
 /// Adds the health to the objects of a list, with one request.
 pub async fn add_health(context: &Context, partners: &mut [Value]) -> Result<(), CliError> {
@@ -51,7 +51,13 @@ fn describe(name: &Name, mut object: Value, status: &PartnerStatus) -> String {
     if let Some(end) = status.pause {
         text += &format!("Paused {}.\n", crate::pause::describe(end));
     }
+    text.extend(
+        status
+            .last_file
+            .map(|time| format!("Last file: {}\n", format_time(time))),
+    );
     text.extend(status.problems.iter().map(test::describe));
+    text += &alert::section(&status.alerts);
 
     let mut routes = Vec::new();
     for route in &status.routes {
@@ -123,11 +129,8 @@ fn describe_activity(activity: &PartnerActivity) -> String {
 
 fn describe_file(file: &TrackedFile) -> String {
     let time = format_time(file.arrived_at);
-    let reason = file
-        .reason
-        .as_ref()
-        .map(|reason| format!(": {reason}"))
-        .unwrap_or_default();
+    let reason = alert::reason_of(file).map(|reason| format!(": {reason}"));
+    let reason = reason.unwrap_or_default();
     format!(
         "{time}  {} ({}) {}{reason}",
         file.name,

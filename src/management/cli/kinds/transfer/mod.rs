@@ -163,7 +163,8 @@ async fn await_run(
             context.print(&status::format_run(&run), &json!(run))?;
             report.note.iter().for_each(output::warn);
             return match report.failed + report.in_doubt {
-                0 if status.state == TransferState::Blocked => {
+                // An alert outlasts its outage by a moment, so only the run's own error counts.
+                0 if status.state == TransferState::Blocked && status.error.is_some() => {
                     let reason = format!("the transfer is blocked: {}", status.error.unwrap_or_default());
                     Err(CliError::new(Exit::Partial, reason).with_hint("correct the cause, and run it again"))
                 }

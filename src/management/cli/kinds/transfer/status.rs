@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::error::CliError;
 use crate::output::{self, Format, describe, format_scalar, format_time, one_line};
 use crate::resource::nested::items;
-use crate::{Context, limits, pause};
+use crate::{Context, alert, limits, pause};
 
 /// Moves the cursor to the top left corner, and clears the screen (ECMA-48).
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -161,9 +161,10 @@ fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
         .iter()
         .map(|due| json!({ "name": due.deadline, "due": due.due, "state": due.state, "files": due.expected }));
     let expected = describe::render(&json!({ "expected_files": Value::from_iter(due_times) }));
+    let alerts = alert::section(&status.alerts);
     // The counts are missing while no node reports on the transfer.
     let Some(report) = &status.report else {
-        return describe::align(&lines, "") + &expected;
+        return describe::align(&lines, "") + &alerts + &expected;
     };
     lines.extend(report.note.iter().map(|note| ("Note", one_line(note))));
 
@@ -219,7 +220,7 @@ fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
         "waiting": noted(&report.waiting_files),
         "ignored": noted(&report.ignored_files),
     });
-    describe::align(&lines, "") + &describe::render(&tables) + &expected
+    describe::align(&lines, "") + &alerts + &describe::render(&tables) + &expected
 }
 
 /// Describes the result of a run: `3 files (1.5MiB) completed, 0 failed`.
