@@ -186,7 +186,6 @@ fn job_context(cx: Components) -> JobContext {
         Arc::new(CertificateRenewal { node: node.clone() }),
         Arc::new(NotificationJob {
             node: node.clone(),
-            index: cx.index.clone(),
             tracker: cx.tracker.clone(),
             reminders: cx.reminders,
             certificates: argosy_certificates::expiry::reached,

@@ -101,7 +101,8 @@ fn set_up_a_push_with_an_email_on_failure() {
     upload("2.pdf");
     let message = mail.expect("recipients");
     assert_eq!(message["recipients"], json!(["ops@example.org"]));
-    assert_eq!(message["headers"]["subject"], "Transfer invoices is blocked");
+    let subject = message["headers"]["subject"].as_str().unwrap();
+    assert!(subject.ends_with("does not respond"), "{message}");
     assert!(message["body"].as_str().unwrap().contains("Reason: "), "{message}");
     console.wait_for_text("Blocked");
     console.wait_until("document.querySelector('.route > :last-child .failing') !== null");

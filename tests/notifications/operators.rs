@@ -41,7 +41,7 @@ fn operators_and_contacts_hear_of_a_late_file() {
         pages.insert(address, message["html"].as_str().unwrap().to_owned());
     }
     assert!(pages.values().all(|page| page.contains(">Initech</p>")), "{pages:?}");
-    for part in ["internal", "/console/expected"] {
+    for part in ["internal", "/console/partners/acme"] {
         assert!(pages["ops@example.org"].contains(part), "{pages:?}");
         assert!(!pages["it@acme.example"].contains(part), "{pages:?}");
     }

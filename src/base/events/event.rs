@@ -1534,8 +1534,8 @@ events! {
         #[serde(flatten)]
         outcome: EventOutcome,
     },
-    /// A mail about `count` failed files, late files or expiring credentials was sent to an operator or to a contact of
-    /// a partner, or failed and will be tried again.
+    /// A mail about `count` alerts or expiring credentials was sent to an operator or to a contact of a partner, or
+    /// failed and will be tried again.
     #[event(394, "notification-sent", Info, outcome.code())]
     #[sentence(OnSuccess, "A notification was sent to {email}")]
     NotificationSent {

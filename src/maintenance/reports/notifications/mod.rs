@@ -1,19 +1,22 @@
-//! The job that tells the operators and the contacts of partners about failed files, late files and expiring credentials.
+//! The job that tells the operators and the contacts of partners about alerts and expiring credentials.
 //!
-//! It follows the journals of all nodes. A notice is stored before the position after its event is, and is removed only
-//! after the mail server has accepted it. So the failure of a node can repeat a mail, but does not lose one.
+//! The mail about alerts is the difference between the table of alerts and what each address has been told. That is stored
+//! only after the mail server has accepted a mail. So the failure of a node can repeat a mail, but does not lose one.
 
+mod concern;
+mod contacts;
+mod letter;
 mod notice;
 mod outbox;
 #[cfg(test)]
 mod tests;
+mod told;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use argosy_audit::{AuditIndex, FollowCursor};
 use argosy_automation::mail::{send_once, tenants};
-use argosy_events::filter::Filter;
 use argosy_events::tracking::Tracker;
 use argosy_events::{Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::{SETTINGS_NAME, View};
@@ -23,28 +26,27 @@ use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
 use futures_util::future::{BoxFuture, join_all};
+use tokio::time::{sleep, timeout};
 
+use self::contacts::Origins;
+use self::letter::Letter;
 pub(crate) use self::notice::Expiring;
-use self::outbox::{Digest, Outbox};
+use self::outbox::Outbox;
 use crate::Reminders;
 
-/// The key of the position in the audit log.
-const CURSOR_KEY: &str = "cursor";
-/// How long events are read before what they have added is stored and sent.
+/// Interval at which the alerts are read.
 const ROUND_TIME: Duration = Duration::from_secs(1);
-/// Interval at which the position is stored while no event is of interest.
-const CURSOR_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// How long one round looks up the senders of files. The next one continues.
+const MAX_LOOKUP_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of values that are read or stored at once.
-const MAX_BATCH_VALUES: usize = 16;
+const MAX_BATCH_VALUES: usize = 32;
 
 /// The kind of the one job that sends notifications.
 #[derive(Clone)]
 pub struct NotificationJob {
     /// This node.
     pub node: NodeHandle,
-    /// The audit log.
-    pub index: Arc<AuditIndex>,
-    /// Knows the names under which files were sent.
+    /// Knows who has sent a file, and under which name.
     pub tracker: Arc<dyn Tracker>,
     /// Knows the credentials that expire.
     pub reminders: Reminders,
@@ -54,21 +56,17 @@ pub struct NotificationJob {
     pub console: String,
 }
 
-/// Returns when there last came to be a mail server and someone to tell, or `None` if either is missing.
-fn configured_at(view: &View) -> Option<UnixMillis> {
-    let server = view.smtp_servers.get(view.mail_server()?)?;
-    let settings = view
-        .settings
-        .values()
-        .filter(|settings| !settings.spec.mail.operators.is_empty());
-    let partners = view
-        .partners
-        .values()
-        .filter(|partner| partner.spec.contacts.iter().any(|contact| contact.notify));
-    let times = settings
-        .map(|settings| settings.changed_at)
-        .chain(partners.map(|partner| partner.changed_at));
-    Some(times.min()?.max(server.changed_at))
+/// Returns whether any partner has a contact who wants mail.
+fn has_contacts(view: &View) -> bool {
+    let mut contacts = view.partners.values().flat_map(|partner| &partner.spec.contacts);
+    contacts.any(|contact| contact.notify)
+}
+
+/// Returns whether there is a mail server and someone to tell.
+fn is_configured(view: &View) -> bool {
+    let mut settings = view.settings.values();
+    let has_operators = settings.any(|settings| !settings.spec.mail.operators.is_empty());
+    view.mail_server().is_some() && (has_operators || has_contacts(view))
 }
 
 impl Job for NotificationJob {
@@ -77,7 +75,10 @@ impl Job for NotificationJob {
     }
 
     fn instances(&self, view: &View) -> Vec<Name> {
-        Vec::from_iter(configured_at(view).and(Name::parse(SETTINGS_NAME).ok()))
+        if !is_configured(view) {
+            return Vec::new();
+        }
+        Vec::from_iter(Name::parse(SETTINGS_NAME).ok())
     }
 
     fn run(&self, _: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {
@@ -88,58 +89,52 @@ impl Job for NotificationJob {
 impl NotificationJob {
     async fn notify(self, lease: Lease) -> Result<(), JobError> {
         let mut outbox = load(&lease).await?;
-        let mut stored = lease.load::<String>(CURSOR_KEY).await?.unwrap_or_default();
-        let mut stored_at = Instant::now();
-        let after = stored.parse::<FollowCursor>().ok();
-        let mut filter = Filter::default();
-        filter.set_types(notice::EVENTS);
-        if after.is_none() {
-            filter.since = configured_at(&self.node.view());
-        }
-        let mut follower = self.index.follow(filter, after).await?;
+        let mut origins = Origins::default();
         let mut server_revision = None;
+
         loop {
-            let end = tokio::time::Instant::now() + ROUND_TIME;
-            let mut is_cursor_due = stored.is_empty() || stored_at.elapsed() > CURSOR_INTERVAL;
-            while tokio::time::Instant::now() < end {
-                let Ok(records) = tokio::time::timeout_at(end, follower.next_batch()).await else {
-                    break;
-                };
-                let records = records?;
-                let view = self.node.view();
-                is_cursor_due = true;
-                for record in &records {
-                    for notice in notice::of_record(&view, &*self.tracker, record).await {
-                        outbox.add(&view, &notice, self.node.clock.now());
-                    }
-                }
-            }
-            self.add_expiring(&mut outbox);
-            store(&lease, &mut outbox).await?;
-            let cursor = follower.cursor().to_string();
-            if is_cursor_due && cursor != stored {
-                lease.store(CURSOR_KEY, &cursor).await?;
-                stored = cursor;
-                stored_at = Instant::now();
-            }
+            sleep(ROUND_TIME).await;
 
             let view = self.node.view();
+            if has_contacts(&view) {
+                let _ = timeout(MAX_LOOKUP_TIME, origins.update(&view, &*self.tracker)).await;
+            }
+
+            self.add_expiring(&mut outbox);
+
             let server = view.mail_server().and_then(|name| view.smtp_servers.get(name));
             let revision = server.map(|server| server.revision);
             if std::mem::replace(&mut server_revision, revision) != revision {
                 outbox.retry_now(self.node.clock.now());
             }
-            let due = outbox.due(&view, self.node.clock.now());
-            let mut attempts = Vec::new();
-            for (_, digest) in &due {
-                attempts.push(self.send(&view, digest));
-            }
-            let errors = join_all(attempts).await;
-            for ((key, _), error) in due.iter().zip(errors) {
-                outbox.finish(key.clone(), error.as_deref(), self.node.clock.now());
+
+            let letters = outbox.due(&view, &origins, self.node.clock.now());
+            store(&lease, &mut outbox).await?;
+
+            let errors = self.send_all(&view, &letters, &mut outbox).await;
+            for (letter, error) in letters.into_iter().zip(errors) {
+                outbox.finish(letter, error.as_deref(), self.node.clock.now());
             }
             store(&lease, &mut outbox).await?;
+
             lease.report(outbox.error()).await?;
+        }
+    }
+
+    /// Makes one attempt for each letter, and returns their errors.
+    async fn send_all(&self, view: &View, letters: &[Letter], outbox: &mut Outbox) -> Vec<Option<String>> {
+        let mut attempts = Vec::new();
+        for letter in letters {
+            attempts.push(self.send(view, letter));
+        }
+
+        let mut attempts = pin!(join_all(attempts));
+        loop {
+            if let Ok(errors) = timeout(ROUND_TIME, &mut attempts).await {
+                return errors;
+            }
+            // A dismissal can be seen only until its alert ends, which may be sooner than a slow server responds.
+            outbox.forget(&self.node.view());
         }
     }
 
@@ -159,25 +154,23 @@ impl NotificationJob {
     }
 
     /// Makes one attempt, and returns its error.
-    async fn send(&self, view: &View, digest: &Digest) -> Option<String> {
-        if digest
-            .tenant(view)
-            .is_some_and(|tenant| !tenants::admit(tenant, 1, Instant::now()))
-        {
+    async fn send(&self, view: &View, letter: &Letter) -> Option<String> {
+        let tenant = letter.audience.tenant(view);
+        if tenant.is_some_and(|tenant| !tenants::admit(tenant, 1, Instant::now())) {
             return Some("the tenant has sent too much mail".to_owned());
         }
 
-        let mail = digest.mail(view, &self.console);
+        let mail = letter.mail(view, &self.console);
         let subject = mail.subject.clone();
         let error = send_once(self.node.clone(), mail)
             .await
             .err()
             .map(|error| error.to_string());
-        if error.is_none() || digest.failures == 0 {
+        if error.is_none() || !letter.is_retry {
             self.node.journal.record(Event::NotificationSent {
-                email: digest.address.clone(),
+                email: letter.address.clone(),
                 subject,
-                count: digest.count,
+                count: letter.count(),
                 outcome: error.clone().map_or(EventOutcome::Success, |reason| {
                     EventOutcome::Failed(ReasonCode::DeliveryFailed, reason)
                 }),

@@ -1,29 +1,16 @@
-//! Decides who is notified of an event or a credential, and in which words.
+//! The audiences and topics of mail, the paragraphs that it consists of, and the notices about credentials.
 
-use argosy_events::partners::PartnerRole;
-use argosy_events::prose::{self, format_time};
-use argosy_events::tracking::Tracker;
-use argosy_events::{Attribution, Event, EventType, FileVerb, Record, RecordedEvent};
+use argosy_events::prose::format_time;
+use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{Kind, Object, ObjectId, ObjectKey, Partner, View};
+use argosy_model::clock::UnixMillis;
 use argosy_model::health::Expiry;
 use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
-use argosy_util::percent::encode;
 use argosy_util::text::{capitalize, excerpt};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-/// The events that cause a notification.
-pub(super) const EVENTS: &[EventType] = &[
-    EventType::TransferFailed,
-    EventType::TransferInDoubt,
-    EventType::TransferBlocked,
-    EventType::As2Rejected,
-    EventType::File(FileVerb::Infected),
-    EventType::DeadlineMissed,
-];
-
-/// Maximum length of a sentence or a reason.
+/// Maximum length of a sentence or a detail.
 const MAX_LINE_CHARS: usize = 300;
 
 /// What a mail is about.
@@ -33,6 +20,15 @@ pub(super) enum Topic {
     Failed = 0,
     Late = 1,
     Expiring = 2,
+    /// The end of an alert of the first two topics.
+    Ended = 3,
+}
+
+impl Topic {
+    /// Returns the topic of the mail about an open alert.
+    pub fn of(cause: Cause) -> Self {
+        if cause == Cause::Late { Self::Late } else { Self::Failed }
+    }
 }
 
 /// People who get the same notifications.
@@ -70,6 +66,11 @@ impl Audience {
         (partner.id == *id).then_some(partner)
     }
 
+    /// Returns the tenant whose limit the mail counts against.
+    pub fn tenant<'a>(&self, view: &'a View) -> Option<&'a Name> {
+        self.partner(view)?.spec.tenant.as_deref()
+    }
+
     /// Returns the addresses that are to get mail about `topic` at present.
     pub fn addresses(&self, view: &View, topic: Topic) -> Vec<String> {
         let mut addresses = Vec::new();
@@ -80,6 +81,7 @@ impl Audience {
                     Topic::Failed => mail.failed_files,
                     Topic::Late => mail.late_files,
                     Topic::Expiring => mail.expiring_credentials,
+                    Topic::Ended => mail.failed_files || mail.late_files,
                 };
                 if is_wanted {
                     addresses.extend_from_slice(&mail.operators);
@@ -100,22 +102,32 @@ impl Audience {
 pub(super) struct Item {
     pub headline: String,
     pub details: Vec<String>,
-    /// A path below `/console`.
+    /// What follows `/console` in its link.
     pub page: Option<String>,
+    /// What to do on that page.
+    pub action: Option<String>,
+    /// The command that does the same.
+    pub command: Option<String>,
+    /// The error in full.
+    pub reason: Option<String>,
+    /// The group to which it belongs in a digest.
+    pub cause: Option<Cause>,
     /// The object that it is about and its tenant, neither of which may displace the others from a mail.
     pub source: Option<ObjectId>,
     pub tenant: Option<Name>,
 }
 
 impl Item {
-    fn new(headline: &str) -> Self {
+    /// Creates an item that has only a sentence, without its period.
+    pub fn new(headline: &str) -> Self {
         Self {
             headline: excerpt(headline, MAX_LINE_CHARS),
             ..Self::default()
         }
     }
 
-    fn add(&mut self, label: &str, value: &str) {
+    /// Adds a detail, unless `value` is empty.
+    pub fn add(&mut self, label: &str, value: &str) {
         if !value.is_empty() {
             self.details
                 .push(format!("{label}: {}", excerpt(value, MAX_LINE_CHARS)));
@@ -123,11 +135,16 @@ impl Item {
     }
 }
 
-/// A notification for an audience.
+/// Formats a time in the time zone of the settings: `Fri 15 Jan 2027, 09:00 CET`.
+pub(super) fn local_time(view: &View, time: UnixMillis) -> String {
+    let local = time.to_timestamp().to_zoned_datetime(view.settings().zone());
+    local.strftime("%a %-d %b %Y, %H:%M %Z").to_string()
+}
+
+/// A notification about a credential.
 #[derive(Debug, Clone)]
 pub(super) struct Notice {
     pub audience: Audience,
-    pub topic: Topic,
     pub item: Item,
 }
 
@@ -144,7 +161,6 @@ impl Expiring {
     pub(crate) fn new(view: &View, owner: &ObjectKey, key: &str, sentence: &str, for_partner: Option<String>) -> Self {
         let notice = |audience: Audience, sentence: &str| Notice {
             audience,
-            topic: Topic::Expiring,
             item: Item {
                 source: view.id_of(owner),
                 tenant: view.tenant_of(owner),
@@ -181,133 +197,4 @@ impl Expiring {
             Some(for_partner),
         ))
     }
-}
-
-/// Returns the notices about a record of one of the [`EVENTS`].
-pub(super) async fn of_record(view: &View, tracker: &dyn Tracker, record: &Record) -> Vec<Notice> {
-    let Some(recorded) = record.decode() else {
-        return Vec::new();
-    };
-
-    let fields = Value::Object(record.to_json());
-    let topic = match recorded.event {
-        // Anyone can send a request that names no partner.
-        Event::As2Rejected { partner: None, .. } => return Vec::new(),
-        Event::DeadlineMissed { .. } => Topic::Late,
-        _ => Topic::Failed,
-    };
-
-    let mut notices = vec![Notice {
-        audience: Audience::Operators,
-        topic,
-        item: for_operators(&recorded, &fields),
-    }];
-
-    for audience in partners_to_notify(&recorded.attribution) {
-        if audience.addresses(view, topic).is_empty() {
-            continue;
-        }
-
-        let name = if is_sender(view, &audience, &recorded) {
-            // The name that the file has by now is not for its sender to know.
-            let id = prose::field(&fields, "tracking_id");
-            tracker.file(&id).await.map(|file| file.name)
-        } else {
-            // Neither is the name that another partner has chosen.
-            (recorded.attribution.partners().len() == 1).then(|| prose::field(&fields, "file"))
-        };
-
-        if let Some(mut item) = for_partner(view, &audience, &recorded.event, name) {
-            item.add("Time", &prose::field(&fields, "time"));
-            item.add("Tracking ID", &prose::field(&fields, "tracking_id"));
-            notices.push(Notice { audience, topic, item });
-        }
-    }
-
-    notices
-}
-
-fn for_operators(RecordedEvent { event, attribution }: &RecordedEvent, fields: &Value) -> Item {
-    let mut item = Item::new(&prose::headline(fields, prose::Audience::Administrator));
-    item.source = attribution.object_id.or(attribution.account_id);
-    item.tenant.clone_from(&attribution.tenant);
-    for name in ["partner", "time", "due", "reason"] {
-        item.add(&prose::label(name), &prose::field(fields, name));
-    }
-    item.page = match (event, fields["tracking_id"].as_str(), fields["transfer"].as_str()) {
-        (Event::DeadlineMissed { .. }, ..) => None,
-        (_, Some(id), _) => Some(format!("/files/{}", encode(id))),
-        (_, None, Some(transfer)) => Some(format!("/transfers/{}", encode(transfer))),
-        (_, None, None) => Some("/activity".to_owned()),
-    };
-    item
-}
-
-/// Returns the partner that an event belongs to, the sender of its file, and its recipient. One of several recipients is
-/// not notified, because it may have the file.
-pub(super) fn partners_to_notify(attribution: &Attribution) -> Vec<Audience> {
-    let mut partners = attribution.partners();
-    let recipients = partners
-        .iter()
-        .filter(|partner| partner.role == PartnerRole::Recipient)
-        .count();
-    partners.retain(|partner| {
-        Some(partner.id) == attribution.partner_id
-            || partner.role == PartnerRole::Sender
-            || (partner.role == PartnerRole::Recipient && recipients == 1)
-    });
-    partners.sort();
-    partners.dedup_by_key(|partner| partner.id);
-    let audiences = partners.into_iter().map(|partner| Audience::Partner {
-        name: partner.name,
-        id: partner.id,
-    });
-    audiences.collect()
-}
-
-fn owns(view: &View, audience: &Audience, kind: Kind, name: &str) -> bool {
-    view.partner_of(kind, name)
-        .is_some_and(|partner| Audience::of(partner) == *audience)
-}
-
-/// Returns whether one of the partner's accounts has uploaded the file that a transfer handles.
-fn is_sender(view: &View, audience: &Audience, recorded: &RecordedEvent) -> bool {
-    let file = recorded.event.transferred_file();
-    file.and_then(|file| file.origin.account.as_deref())
-        .is_some_and(|account| {
-            view.objects(Kind::Account).id(account) == recorded.attribution.account_id
-                && owns(view, audience, Kind::Account, account)
-        })
-}
-
-/// Says what happened without any of our folders, hosts, objects or errors.
-fn for_partner(view: &View, audience: &Audience, event: &Event, name: Option<String>) -> Option<Item> {
-    let file = name.map_or("A file".to_owned(), |name| format!("The file {name}"));
-    Some(match event {
-        _ if event.transferred_file().is_some_and(|file| file.resend) => return None,
-        Event::TransferFailed { .. } => Item::new(&format!("{file} could not be delivered")),
-        Event::TransferInDoubt { .. } => Item::new(&format!("{file} may not have been delivered")),
-        Event::FileOperation(operation) if owns(view, audience, Kind::Account, operation.account.as_str()) => {
-            Item::new(&format!("{file} was refused"))
-        }
-        Event::TransferBlocked { storage, .. } if owns(view, audience, Kind::Storage, storage.as_str()) => {
-            Item::new("We cannot exchange files with your server, and keep trying")
-        }
-        Event::DeadlineMissed { progress } => {
-            let mut item = Item::new(&format!(
-                "Files that were due at {} are late",
-                format_time(progress.due)
-            ));
-            item.add("Arrived", &format!("{} of {}", progress.arrived, progress.expected));
-            if let Some(account) = &progress.account
-                && owns(view, audience, Kind::Account, account.as_str())
-                && let Some(expected) = view.expected_files.get(&progress.deadline)
-            {
-                // This is the path that the account sees.
-                item.add("Folder", &expected.spec.folder.to_string());
-            }
-            item
-        }
-        _ => return None,
-    })
 }

@@ -1,18 +1,20 @@
-//! The mail that is still to be sent. Each address has one digest for each topic, of a limited size, so it can wait for
-//! any length of time and holds up no other address.
+//! Decides when mail is sent. Each address has one digest for each topic, of a limited size, so it can wait for any length
+//! of time and holds up no other address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use argosy_automation::mail::Mail;
 use argosy_model::catalog::View;
 use argosy_model::clock::UnixMillis;
-use argosy_model::ids::Name;
 use argosy_util::backoff;
 use argosy_util::text::excerpt;
 use serde::{Deserialize, Serialize};
 
+use super::concern;
+use super::contacts::Origins;
+use super::letter::{Letter, has_room_for};
 use super::notice::{Audience, Expiring, Item, Notice, Topic};
+use super::told::{News, TOLD_PREFIX, ToldAlerts};
 
 /// The start of the keys of digests in the state of the job.
 const DIGEST_PREFIX: &str = "digest/";
@@ -21,110 +23,44 @@ const NOTIFIED_PREFIX: &str = "notified/";
 
 /// How long the first notice waits for others.
 const GATHER_TIME: Duration = Duration::from_secs(2);
-/// The time after a mail in which notices are collected for the next. It doubles for as long as there are some.
+/// The time after a mail in which notices are collected for the next. It doubles for as long as there are some, except
+/// for the ends of alerts, which are no more than the alerts that were told.
 const MIN_QUIET_TIME: Duration = Duration::from_secs(60);
 /// The delay after the first failure. It doubles with each further one.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The upper limit of both.
 const MAX_DELAY: Duration = Duration::from_secs(15 * 60);
 
-/// Maximum size of the items of a digest as JSON, which is well below that of a value in the state of a job.
-const MAX_ITEM_BYTES: usize = 32 * 1024;
-/// Maximum number of items in a mail. The others are only counted.
-const MAX_ITEMS: usize = 30;
-/// Maximum number of those that are about one object.
-const MAX_ITEMS_PER_SOURCE: usize = 5;
-/// Maximum number of those that are about one tenant.
-const MAX_ITEMS_PER_TENANT: usize = 10;
 /// Maximum length of an error of the mail server.
 const MAX_ERROR_CHARS: usize = 400;
 /// Maximum number of mails that are sent at once. Microsoft 365 allows three connections.
 const MAX_CONCURRENT: usize = 3;
 
-/// The pending notifications for one address and topic.
+/// When one address gets its next mail about one topic.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Digest {
+struct Digest {
     audience: Audience,
     topic: Topic,
-    pub address: String,
+    address: String,
+    /// The notices about credentials. Those about alerts are not stored, but written when the mail is sent.
     items: Vec<Item>,
-    /// The number of notices, including those without an item.
-    pub count: u64,
+    /// The number of those notices, including the ones without an item.
+    count: u64,
     not_before: UnixMillis,
     /// The number of mails since there was last nothing to tell.
     sent: u32,
-    pub failures: u32,
+    failures: u32,
     error: Option<String>,
 }
 
-impl Digest {
-    fn has_room_for(&self, item: &Item) -> bool {
-        let of_source = self.items.iter().filter(|other| other.source == item.source);
-        let of_tenant = self.items.iter().filter(|other| other.tenant == item.tenant);
-        self.items.len() < MAX_ITEMS
-            && (item.source.is_none() || of_source.count() < MAX_ITEMS_PER_SOURCE)
-            && (item.tenant.is_none() || of_tenant.count() < MAX_ITEMS_PER_TENANT)
-            && serde_json::to_vec(&self.items).is_ok_and(|json| json.len() < MAX_ITEM_BYTES)
-    }
-
-    /// Returns the tenant whose limit the mail counts against.
-    pub fn tenant<'a>(&self, view: &'a View) -> Option<&'a Name> {
-        self.audience.partner(view)?.spec.tenant.as_deref()
-    }
-
-    /// Writes the mail. `console` is the URL of the console, which only operators get.
-    pub fn mail(&self, view: &View, console: &str) -> Mail {
-        let (summary, overview) = match self.topic {
-            Topic::Failed => ("problems with files", "/files?state=failed,in-doubt"),
-            Topic::Late => ("deadlines were missed", "/expected?since=7d"),
-            Topic::Expiring => ("credentials expire soon or have expired", "/reports?tab=credentials"),
-        };
-
-        let mut blocks = Vec::new();
-        for item in &self.items {
-            let mut lines = item.details.clone();
-            let link = item.page.as_ref().map(|page| format!("{console}{page}"));
-            if self.count == 1 {
-                blocks.push(format!("{}.", item.headline));
-                blocks.push(lines.join("\n"));
-                blocks.extend(link);
-            } else {
-                lines.insert(0, format!("{}.", item.headline));
-                lines.extend(link);
-                blocks.push(lines.join("\n"));
-            }
-        }
-
-        if let more @ 1.. = self.count.saturating_sub(self.items.len() as u64) {
-            blocks.push(format!("And {more} more."));
-        }
-
-        if self.audience == Audience::Operators {
-            blocks.push(format!("See all of them in the console:\n{console}{overview}"));
-        } else if let Some(partner) = self.audience.partner(view) {
-            blocks.push(format!("You get this message as a contact of {}.", partner.title()));
-        }
-
-        blocks.retain(|block| !block.is_empty());
-        Mail {
-            to: vec![self.address.clone()],
-            subject: match self.items.first() {
-                Some(item) if self.count == 1 => item.headline.clone(),
-                _ => format!("{} {summary}", self.count),
-            },
-            body: blocks.join("\n\n") + "\n",
-            ..Mail::default()
-        }
-    }
-}
-
-/// The state of the job, apart from its position in the audit log.
+/// The state of the job.
 #[derive(Default)]
 pub(super) struct Outbox {
     digests: BTreeMap<String, Digest>,
     notified: BTreeSet<String>,
-    /// The keys that have not been stored since they changed.
+    /// The keys of both that have not been stored since they changed.
     changed: BTreeSet<String>,
+    told: ToldAlerts,
 }
 
 impl Outbox {
@@ -134,6 +70,8 @@ impl Outbox {
             self.digests.insert(key, serde_json::from_slice(json)?);
         } else if key.starts_with(NOTIFIED_PREFIX) {
             self.notified.insert(key);
+        } else if key.starts_with(TOLD_PREFIX) {
+            self.told.restore(key, json)?;
         }
         Ok(())
     }
@@ -148,29 +86,45 @@ impl Outbox {
             };
             changes.push((key, value));
         }
+
+        changes.extend(self.told.take_changes()?);
         Ok(changes)
     }
 
+    /// Creates a digest unless it exists, and returns its key.
+    fn open(&mut self, audience: &Audience, topic: Topic, address: &str, now: UnixMillis) -> String {
+        let hash = hex::encode(&argosy_util::crypto::sha256(address.as_bytes())[..16]);
+        let key = format!("{DIGEST_PREFIX}{}/{}/{hash}", audience.key(), topic as u8);
+        if self.digests.contains_key(&key) {
+            return key;
+        }
+
+        let digest = Digest {
+            audience: audience.clone(),
+            topic,
+            address: address.to_owned(),
+            items: Vec::new(),
+            count: 0,
+            not_before: now + GATHER_TIME,
+            sent: 0,
+            failures: 0,
+            error: None,
+        };
+        self.digests.insert(key.clone(), digest);
+        self.changed.insert(key.clone());
+        key
+    }
+
     /// Adds `notice` to the digest of each address of its audience, and returns whether there is one.
-    pub fn add(&mut self, view: &View, notice: &Notice, now: UnixMillis) -> bool {
-        let addresses = notice.audience.addresses(view, notice.topic);
+    fn add(&mut self, view: &View, notice: &Notice, now: UnixMillis) -> bool {
+        let addresses = notice.audience.addresses(view, Topic::Expiring);
         for address in &addresses {
-            let hash = hex::encode(&argosy_util::crypto::sha256(address.as_bytes())[..16]);
-            let key = format!("{DIGEST_PREFIX}{}/{}/{hash}", notice.audience.key(), notice.topic as u8);
-            let digest = self.digests.entry(key.clone()).or_insert_with(|| Digest {
-                audience: notice.audience.clone(),
-                topic: notice.topic,
-                address: address.clone(),
-                items: Vec::new(),
-                count: 0,
-                not_before: now + GATHER_TIME,
-                sent: 0,
-                failures: 0,
-                error: None,
-            });
-            digest.count += 1;
-            if digest.has_room_for(&notice.item) {
-                digest.items.push(notice.item.clone());
+            let key = self.open(&notice.audience, Topic::Expiring, address, now);
+            if let Some(digest) = self.digests.get_mut(&key) {
+                digest.count += 1;
+                if has_room_for(&digest.items, &notice.item) {
+                    digest.items.push(notice.item.clone());
+                }
             }
             self.changed.insert(key);
         }
@@ -200,12 +154,27 @@ impl Outbox {
         }
     }
 
-    /// Discards what is no longer wanted, and returns the digests to send next, with their keys.
-    pub fn due(&mut self, view: &View, now: UnixMillis) -> Vec<(String, Digest)> {
+    /// Forgets the alerts whose end is not to be told.
+    pub fn forget(&mut self, view: &View) {
+        self.told.forget(view);
+    }
+
+    /// Discards what is no longer wanted, and returns the mail to send next.
+    pub fn due(&mut self, view: &View, origins: &Origins, now: UnixMillis) -> Vec<Letter> {
+        self.forget(view);
+
+        let concerns = concern::all(view, origins);
+        let mut pending = BTreeMap::<String, Vec<News<'_>>>::new();
+        for news in self.told.news(view, &concerns, now) {
+            let key = self.open(&news.audience, news.topic, &news.address, now);
+            pending.entry(key).or_default().push(news);
+        }
+
         // A longer wait is from a clock that was ahead.
         let is_due = |digest: &Digest| digest.not_before <= now || digest.not_before > now + MAX_DELAY * 2;
         self.digests.retain(|key, digest| {
-            let is_kept = (digest.count > 0 || !is_due(digest))
+            let has_content = digest.count > 0 || pending.contains_key(key);
+            let is_kept = (has_content || !is_due(digest))
                 && digest.audience.addresses(view, digest.topic).contains(&digest.address);
             if !is_kept {
                 self.changed.insert(key.clone());
@@ -223,31 +192,64 @@ impl Outbox {
         });
 
         let mut tenants = BTreeSet::new();
-        due.retain(|(_, digest)| digest.tenant(view).is_none_or(|tenant| tenants.insert(tenant)));
+        due.retain(|(_, digest)| digest.audience.tenant(view).is_none_or(|tenant| tenants.insert(tenant)));
         due.truncate(MAX_CONCURRENT);
 
-        due.into_iter()
-            .map(|(key, digest)| (key.clone(), digest.clone()))
-            .collect()
+        let mut letters = Vec::new();
+        for (key, digest) in due {
+            let mut letter = Letter {
+                key: key.clone(),
+                audience: digest.audience.clone(),
+                topic: digest.topic,
+                address: digest.address.clone(),
+                is_retry: digest.failures > 0,
+                items: digest.items.clone(),
+                counts: BTreeMap::from_iter((digest.count > 0).then_some((None, digest.count))),
+                receipts: Vec::new(),
+            };
+
+            let mut items = Vec::new();
+            for news in pending.remove(key).unwrap_or_default() {
+                let (item, receipt) = news.write(view, origins, now);
+                items.push(item);
+                letter.receipts.push(receipt);
+            }
+
+            letter.fill(items);
+            letters.push(letter);
+        }
+
+        letters
     }
 
-    /// Records the result of sending the digest `key`.
-    pub fn finish(&mut self, key: String, error: Option<&str>, now: UnixMillis) {
-        let Some(digest) = self.digests.get_mut(&key) else {
+    /// Records the result of sending `letter`.
+    pub fn finish(&mut self, letter: Letter, error: Option<&str>, now: UnixMillis) {
+        let Some(digest) = self.digests.get_mut(&letter.key) else {
             return;
         };
+        self.changed.insert(letter.key);
+
         digest.error = error.map(|error| excerpt(error, MAX_ERROR_CHARS));
         if error.is_some() {
             digest.failures = digest.failures.saturating_add(1);
             digest.not_before = now + backoff::delay(MIN_RETRY_DELAY, MAX_DELAY, digest.failures);
-        } else {
-            digest.items.clear();
-            digest.count = 0;
-            digest.failures = 0;
-            digest.sent = digest.sent.saturating_add(1);
-            digest.not_before = now + backoff::delay(MIN_QUIET_TIME, MAX_DELAY, digest.sent);
+            return;
         }
-        self.changed.insert(key);
+
+        digest.items.clear();
+        digest.count = 0;
+        digest.failures = 0;
+        digest.sent = digest.sent.saturating_add(1);
+
+        let quiet_time = match digest.topic {
+            Topic::Ended => MIN_QUIET_TIME,
+            _ => backoff::delay(MIN_QUIET_TIME, MAX_DELAY, digest.sent),
+        };
+        digest.not_before = now + quiet_time;
+
+        for receipt in letter.receipts {
+            self.told.record(&letter.address, receipt);
+        }
     }
 
     /// Describes one address that cannot be reached, preferably that of an operator.

@@ -90,7 +90,7 @@ pub struct MailSettings {
     /// The addresses of the people who are notified when something needs attention.
     #[schemars(length(max = 20), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-flag" = "operator"))]
     pub operators: Vec<String>,
-    /// Tell the operators about files that have failed, are in doubt or cannot move.
+    /// Tell the operators about every alert that needs a person, other than late files, and about its end.
     #[default(true)]
     #[schemars(extend("x-flag" = "notify-failed-files"))]
     pub failed_files: bool,
