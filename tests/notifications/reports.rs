@@ -181,6 +181,13 @@ fn reports_are_shown_and_delivered_on_schedule() {
         ))["rows"],
         before["rows"]
     );
+    let past = report(&format!("access --account {} --since 1h", idle.name));
+    assert_eq!(past["rows"][0]["folder"], before["rows"][0]["folder"], "{past}");
+    assert_eq!(
+        past["gaps"].as_array().unwrap().len(),
+        1,
+        "the cluster is younger: {past}"
+    );
     let credentials = fixture.cli("report credentials --csv", "").assert_ok().stdout;
     for part in [
         "\"host-key\"",

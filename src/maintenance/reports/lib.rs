@@ -1,5 +1,6 @@
-//! Reports, their schedules, reminders and notifications. All of them read only the configuration and the audit log.
+//! Reports, their schedules, reminders and notifications. All of them read only the replicated state and the audit log.
 
+mod access;
 pub mod alerts;
 pub mod credentials;
 pub mod deadlines;
@@ -13,5 +14,5 @@ mod tests;
 
 pub use notifications::NotificationJob;
 pub use reminders::Reminders;
-pub use report::{ReportRequest, produce};
+pub use report::{ReportError, ReportRequest, produce};
 pub use schedule::{FileWriter, ReportJob, mail_report};

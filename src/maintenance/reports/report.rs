@@ -7,23 +7,23 @@ use std::sync::Arc;
 use argosy_api::files::{AccountFilter, DeadlineState, Totals};
 use argosy_api::reports::{Report, ReportName};
 use argosy_audit::tracking::Scope;
-use argosy_audit::{AuditIndex, IndexError, Search, SearchError};
+use argosy_audit::{AuditIndex, Search, SearchError};
+use argosy_cluster::{CodecError, ReadError};
 use argosy_events::filter::Filter;
 use argosy_events::partners::PartnerFilter;
 use argosy_events::prose::format_time;
 use argosy_events::summary::{self, plain};
 use argosy_events::{ChangeStep, Event, EventType, Record};
-use argosy_model::access::{Access, Reach};
-use argosy_model::catalog::{
-    Account, Grant, GrantScope, Kind, Object, ObjectId, Operation, TenantIds, TenantSet, USERNAME_PLACEHOLDER, View,
-};
+use argosy_model::catalog::{Kind, ObjectId, TenantIds, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
+use argosy_node::NodeHandle;
 use argosy_util::task::blocking;
 use futures_util::future::BoxFuture;
 use serde_json::{Map, Value, json};
 
+use crate::access::{self, Selection, Span};
 use crate::credentials::{self, Credential};
 use crate::deadlines;
 use crate::summary::Summary;
@@ -44,12 +44,32 @@ const GAP_EVENTS: &[EventType] = &[
     EventType::AuditVerificationFailed,
 ];
 
+/// How to read the rows of the report `access`.
+const ACCESS_NOTE: &str =
+    "A row applies to its folder and everything below it, unless the account has a row for a subfolder.";
+
+/// A failure to produce a report.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum ReportError {
+    #[error(transparent)]
+    Search(#[from] SearchError),
+    #[error("failed to read the history: {0}")]
+    ReadHistory(#[from] ReadError),
+    #[error("failed to read the history: {0}")]
+    DecodeHistory(#[from] CodecError),
+    #[error("failed to restore an earlier version of an object: {0}")]
+    Restore(#[from] serde_json::Error),
+    #[error("the report was interrupted: {0}")]
+    Interrupted(#[from] std::io::Error),
+}
+
 /// What to report.
 pub struct ReportRequest {
     /// The report.
     pub name: ReportName,
-    /// The period, if the report has one.
-    pub period: Range<UnixMillis>,
+    /// The period, or `None` for a report of the configuration in `view`.
+    pub period: Option<Range<UnixMillis>>,
     /// Selects rows.
     pub filter: AccountFilter,
     /// The configuration, as far as `tenants` see it.
@@ -62,6 +82,8 @@ pub struct ReportRequest {
 
 struct Builder {
     request: ReportRequest,
+    /// The period of the request, which is empty if it has none.
+    period: Range<UnixMillis>,
     partner: Option<PartnerFilter>,
     index: Arc<AuditIndex>,
     report: Report,
@@ -76,22 +98,24 @@ struct Volume {
     sum: Totals,
 }
 
-/// Produces a report from this node's copy of the audit log.
-pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'static, Result<Report, SearchError>> {
+/// Produces a report from this node's copies of the audit log and of the history of changes.
+pub fn produce(
+    node: NodeHandle,
+    index: Arc<AuditIndex>,
+    request: ReportRequest,
+) -> BoxFuture<'static, Result<Report, ReportError>> {
     Box::pin(async move {
         let name = request.name;
         let view = request.view.clone();
+        let is_dated = request.period.is_some();
+        let period = request.period.clone().unwrap_or(request.now..request.now);
 
-        let (since, until) = name
-            .has_period()
-            .then_some((request.period.start, request.period.end))
-            .unzip();
         let mut report = Report {
             report: name,
             organization: view.settings().organization,
             created_at: request.now,
-            since,
-            until,
+            since: is_dated.then_some(period.start),
+            until: is_dated.then_some(period.end),
             revision: view.revision,
             gaps: Vec::new(),
             notes: Vec::from_iter(
@@ -113,9 +137,10 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             .extend(partner.map(|partner| format!("Only the partner {partner}.")));
         let partner = partner.map(|partner| PartnerFilter::new(partner, &view));
 
-        let summary = Summary::new(name, &request.period, &view.settings().time_zone, request.now);
+        let summary = Summary::new(name, &period, &view.settings().time_zone, request.now);
         let mut builder = Builder {
             request,
+            period,
             partner,
             index,
             report,
@@ -124,7 +149,8 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
         };
 
         let mut presented = Vec::new();
-        if name.has_period() {
+        let mut spans = Vec::new();
+        if is_dated {
             builder.find_gaps().await?;
         }
         match name {
@@ -132,6 +158,7 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             ReportName::Deadlines => builder.deadlines().await?,
             ReportName::Changes => builder.changes().await?,
             ReportName::Credentials => presented = credentials::presented(&builder.index, &view).await?,
+            ReportName::Access if is_dated => spans = builder.find_spans(&node).await?,
             ReportName::DormantAccounts | ReportName::Access => {}
         }
 
@@ -139,6 +166,7 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
         let finish = move || {
             match name {
                 ReportName::DormantAccounts => builder.dormant_accounts(),
+                ReportName::Access if is_dated => builder.past_access(spans),
                 ReportName::Access => builder.access(),
                 ReportName::Credentials => builder.credentials(presented),
                 ReportName::Volume | ReportName::Deadlines | ReportName::Changes => {}
@@ -155,24 +183,8 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             builder.report
         };
 
-        Ok(blocking(finish).await.map_err(IndexError::from)?)
+        Ok(blocking(finish).await?)
     })
-}
-
-fn names(operations: impl Iterator<Item = Operation>) -> String {
-    Vec::from_iter(operations.map(Operation::as_str)).join(", ")
-}
-
-fn describe_exception(grant: &Grant) -> Vec<String> {
-    let GrantScope::Matching(pattern) = &grant.scope else {
-        return Vec::new();
-    };
-    let parts = [("allow", names(grant.allow.iter())), ("deny", names(grant.deny.iter()))]
-        .into_iter()
-        .filter(|(_, names)| !names.is_empty());
-    parts
-        .map(|(verb, names)| format!("{verb} {names} on {}", pattern.source()))
-        .collect()
 }
 
 impl Builder {
@@ -220,15 +232,24 @@ impl Builder {
             .collect()
     }
 
+    /// States the parts of the period for which the report can attest nothing. Every report with a period passes here.
     async fn find_gaps(&mut self) -> Result<(), SearchError> {
+        let now = self.request.now;
+        if self.period.start.max(self.period.end) > now {
+            let gap = format!("the time after {} is in the future", format_time(now));
+            self.report.gaps.push(gap);
+        }
+
+        // That report is based on the history of changes, whose start is found when it is read.
+        if self.request.name == ReportName::Access {
+            return Ok(());
+        }
+
         let page = self.index.search(self.search(GAP_EVENTS, MAX_GAPS)).await?;
+        let unrecorded = self.unrecorded_start(page.expired_until).await?;
 
         let gaps = &mut self.report.gaps;
-        gaps.extend(
-            page.expired_until
-                .filter(|time| *time >= self.request.period.start)
-                .map(|time| format!("the events up to {} have expired", format_time(time))),
-        );
+        gaps.extend(unrecorded);
         gaps.extend(page.missing.iter().map(ToString::to_string));
 
         for record in &page.events {
@@ -255,6 +276,27 @@ impl Builder {
         Ok(())
     }
 
+    /// Returns a gap if the period starts before the events that the audit log has.
+    async fn unrecorded_start(&self, expired_until: Option<UnixMillis>) -> Result<Option<String>, SearchError> {
+        if let Some(time) = expired_until {
+            let gap = format!("the events up to {} have expired", format_time(time));
+            return Ok((self.period.start <= time).then_some(gap));
+        }
+
+        let oldest = Search {
+            filter: Filter::default(),
+            oldest_first: true,
+            after: None,
+            limit: 1,
+        };
+        let page = self.index.search(oldest).await?;
+
+        let first = page.events.first().and_then(|record| record.time());
+        let first = first.unwrap_or(self.request.now);
+        let gap = format!("the audit log has nothing from before {}", format_time(first));
+        Ok((self.period.start < first).then_some(gap))
+    }
+
     async fn volume(&mut self) -> Result<(), SearchError> {
         self.begin(
             "partner type received received_bytes delivered downloaded downloaded_bytes rejected failures \
@@ -263,7 +305,7 @@ impl Builder {
              Delivered files count for both ends. Failures include files that were delivered later.",
         );
 
-        let volumes = self.volumes(self.request.period.clone()).await?;
+        let volumes = self.volumes(self.period.clone()).await?;
         for Volume { name, kind, sum } in volumes {
             self.push_volume(&name, kind, &sum);
         }
@@ -365,8 +407,8 @@ impl Builder {
             "Late files arrived after their due time. Missed files had not arrived by the next one, or by now.",
         );
 
+        let period = &self.period;
         let ReportRequest {
-            period,
             view,
             now,
             filter,
@@ -509,7 +551,7 @@ impl Builder {
                 .last_used
                 .get(&name)
                 .map(|last| UnixMillis(i64::from(last.0) * day));
-            if last.is_none_or(|last| last.0 + day <= self.request.period.start.0)
+            if last.is_none_or(|last| last.0 + day <= self.period.start.0)
                 && let Some(account) = view.accounts.get(&name)
             {
                 let last = last.map_or("never".to_owned(), |last| {
@@ -529,45 +571,35 @@ impl Builder {
         }
     }
 
+    fn selection(&self) -> Selection {
+        Selection {
+            filter: self.request.filter.clone(),
+            partner: self.partner.clone(),
+            tenants: self.tenant_ids(),
+        }
+    }
+
     fn access(&mut self) {
         self.begin(
             "storage folder account path permissions exceptions enabled expires_at",
-            "A row applies to its folder and everything below it, unless the account has a row for a subfolder.",
+            ACCESS_NOTE,
         );
 
         let view = self.request.view.clone();
-        for account in self.accounts().iter().filter_map(|name| view.accounts.get(name)) {
-            self.add_reach(&account.name.to_string(), account);
-        }
-
-        if self.request.filter.account.is_some() || self.partner.is_some() {
-            return;
-        }
-        let Some(anyone) = Name::parse(USERNAME_PLACEHOLDER).ok() else {
-            return;
-        };
-
-        for provider in view.identity_providers.values() {
-            let spec = &provider.spec;
-            let mapped = spec
-                .group_mappings
-                .iter()
-                .filter(|mapping| !mapping.groups.is_empty())
-                .map(|mapping| (format!(" in {}", mapping.external), &mapping.groups[..]));
-            for (which, groups) in [(String::new(), &[][..])].into_iter().chain(mapped) {
-                let account = Account {
-                    enabled: spec.enabled,
-                    home: spec.home.clone(),
-                    groups: [&spec.groups[..], groups].concat(),
-                    ..Account::default()
-                };
-                self.add_reach(
-                    &format!("users of {}{which}", provider.name),
-                    Arc::new(Object {
-                        name: anyone.clone(),
-                        ..Object::clone(provider).map_spec(|_| account)
-                    }),
-                );
+        let selection = self.selection();
+        for user in selection.users(&view) {
+            let account = &user.account.spec;
+            for permission in user.permissions(&view) {
+                self.push(json!([
+                    permission.storage,
+                    permission.folder,
+                    permission.account,
+                    permission.path,
+                    permission.operations,
+                    permission.exceptions,
+                    view.is_account_enabled(account),
+                    account.expires_at
+                ]));
             }
         }
 
@@ -576,31 +608,36 @@ impl Builder {
             .sort_by_cached_key(|row| ["storage", "folder"].map(|column| row.get(column).map(plain)));
     }
 
-    fn add_reach(&mut self, who: &str, account: Arc<Object<Account>>) {
-        let is_enabled = self.request.view.is_account_enabled(&account.spec);
-        for Reach {
-            path,
-            location,
-            operations,
-            exceptions,
-        } in Access::new(self.request.view.clone(), account.clone()).reach()
-        {
-            let permissions = if operations.is_empty() {
-                "none".to_owned()
-            } else {
-                names(operations.into_iter())
-            };
-            let exceptions = Vec::from_iter(exceptions.iter().flat_map(describe_exception)).join("; ");
+    async fn find_spans(&mut self, node: &NodeHandle) -> Result<Vec<Span>, ReportError> {
+        let past = self.period.start..self.period.end.min(self.request.now);
+        let (spans, gaps) = access::during(node, self.selection(), past).await?;
+        self.report.gaps.extend(gaps);
+        Ok(spans)
+    }
 
+    fn past_access(&mut self, spans: Vec<Span>) {
+        self.begin(
+            "storage folder account path permissions exceptions from until",
+            ACCESS_NOTE,
+        );
+        let note = "From and until are within the period. A disabled or expired account has no access.";
+        self.report.notes.push(note.to_owned());
+
+        for Span {
+            permission,
+            from,
+            until,
+        } in spans
+        {
             self.push(json!([
-                location.storage,
-                location.path.to_string(),
-                who,
-                path.to_string(),
-                permissions,
-                exceptions,
-                is_enabled,
-                account.spec.expires_at
+                permission.storage,
+                permission.folder,
+                permission.account,
+                permission.path,
+                permission.operations,
+                permission.exceptions,
+                from,
+                until
             ]));
         }
     }

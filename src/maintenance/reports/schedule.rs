@@ -258,10 +258,11 @@ impl ReportJob {
 
         self.index.catch_up().await;
         let report = produce(
+            self.node.clone(),
             self.index.clone(),
             ReportRequest {
                 name: spec.report,
-                period,
+                period: spec.report.takes_period().then_some(period),
                 filter,
                 view: self.node.view(),
                 tenants: None,

@@ -1,5 +1,6 @@
 //! The fixture of this crate's tests, and the tests of the rows of reports.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use argosy_audit::{AuditIndex, Search};
 use argosy_catalog::Catalog;
 use argosy_events::filter::Filter;
 use argosy_events::{Journal, JournalId, JournalStore, Record};
-use argosy_model::catalog::{Kind, ObjectKey, Transaction};
+use argosy_model::catalog::{Kind, ObjectKey, TenantSet, Transaction};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
@@ -66,6 +67,14 @@ impl Fixture {
         self.node.propose(transaction).commit(TIMEOUT).await.unwrap();
     }
 
+    async fn delete(&self, kind: Kind, object: &str) {
+        let transaction = Transaction {
+            deletes: vec![ObjectKey::new(kind, &name(object))],
+            ..Transaction::default()
+        };
+        self.node.propose(transaction).commit(TIMEOUT).await.unwrap();
+    }
+
     /// Adds an event of another node.
     fn append(&self, time: UnixMillis, mut event: Value) {
         let id: JournalId = "other-0123456789ab".parse().unwrap();
@@ -116,22 +125,39 @@ impl Fixture {
         tokio::time::timeout(TIMEOUT, found).await.unwrap()
     }
 
-    /// Produces a report about the last 24 hours.
+    /// Produces a report about the last 24 hours, or about the current configuration.
     async fn report(&self, name: ReportName, account: Option<&str>) -> Report {
         self.filtered_report(name, json!({"account": account})).await
     }
 
     async fn filtered_report(&self, name: ReportName, filter: Value) -> Report {
+        let period = name.has_period().then_some(hours_ago(24)..NOW);
+        self.dated_report(name, period, filter, None).await
+    }
+
+    async fn dated_report(
+        &self,
+        report: ReportName,
+        period: Option<Range<UnixMillis>>,
+        filter: Value,
+        tenant: Option<&str>,
+    ) -> Report {
         self.index.catch_up().await;
+        let tenants = tenant.map(|tenant| TenantSet::from([name(tenant)]));
+        let view = match &tenants {
+            Some(tenants) => Arc::new(self.node.view().for_tenants(tenants)),
+            None => self.node.view(),
+        };
+
         let request = ReportRequest {
-            name,
-            period: hours_ago(24)..NOW,
+            name: report,
+            period,
             filter: serde_json::from_value::<AccountFilter>(filter).unwrap(),
-            view: self.node.view(),
-            tenants: None,
+            view,
+            tenants,
             now: NOW,
         };
-        produce(self.index.clone(), request).await.unwrap()
+        produce(self.node.clone(), self.index.clone(), request).await.unwrap()
     }
 }
 
@@ -238,8 +264,35 @@ async fn report_states_the_gaps_of_its_period() {
 }
 
 #[tokio::test]
+async fn report_attests_only_what_was_recorded() {
+    let fixture = Fixture::new();
+    fixture.upload("alice", "a", hours_ago(10));
+    fixture.node.clock.set(hours_ago(10));
+    fixture.put(Kind::Account, "alice", json!({})).await;
+
+    for report in ReportName::ALL.into_iter().filter(|report| report.takes_period()) {
+        for (since, until, gaps) in [
+            (10, 0, 0),
+            (5, 2, 0),
+            (11, 0, 1),
+            (900, 800, 1),
+            (5, -1, 1),
+            (11, -1, 2),
+        ] {
+            let period = hours_ago(since)..hours_ago(until);
+            let found = fixture.dated_report(report, Some(period), json!({}), None).await;
+            assert_eq!(found.gaps.len(), gaps, "{report} {since} {until}: {:?}", found.gaps);
+
+            let is_attested = found.statements().iter().any(|line| line.contains("no known gap"));
+            assert_eq!(is_attested, gaps == 0);
+        }
+    }
+}
+
+#[tokio::test]
 async fn changes_are_listed_under_the_administrator_who_asked_for_them() {
     let fixture = Fixture::new();
+    fixture.upload("alice", "old", hours_ago(48));
     for mut event in [
         json!({"actor": "zoe", "objects": ["delete account `alice`"]}),
         json!({"actor": "zoe", "requested_by": "anna", "approved_by": "zoe", "objects": ["put account `alice2`"]}),
@@ -318,6 +371,116 @@ async fn access_shows_each_folder_with_the_permissions_of_the_account() {
     assert_eq!(cells(&fixture.report(ReportName::Access, None).await, columns), all);
     let one = fixture.report(ReportName::Access, Some("alice")).await;
     assert_eq!(cells(&one, columns), json!([all[1]]));
+}
+
+fn reader(folder: &str) -> Value {
+    let grants = json!([{"path": "/", "allow": ["read"], "deny": []}]);
+    json!({"home": {"storage": "files", "folder": folder, "grants": grants}})
+}
+
+#[tokio::test]
+async fn access_in_a_period_is_the_union_over_the_history() {
+    let fixture = Fixture::new();
+    let with = |folder: &str, field: &str, value: Value| {
+        let mut account = reader(folder);
+        account[field] = value;
+        Some(account)
+    };
+    let mount = json!({"path": "/team", "storage": "files", "folder": "/team"});
+    let team = json!({"mounts": [mount]});
+
+    for (hours, kind, object, spec) in [
+        (20, Kind::Storage, "files", Some(json!({"root": "/srv/files"}))),
+        (20, Kind::Group, "team", Some(json!({}))),
+        (20, Kind::Partner, "acme", Some(json!({}))),
+        (19, Kind::Account, "deleted", Some(reader("/a"))),
+        (19, Kind::Account, "moved", Some(reader("/b"))),
+        (19, Kind::Account, "paused", with("/d", "partner", json!("acme"))),
+        (
+            19,
+            Kind::Account,
+            "expired",
+            with("/e", "expires_at", json!(hours_ago(9))),
+        ),
+        (19, Kind::Account, "member", with("/f", "groups", json!(["team"]))),
+        (19, Kind::Account, "disabled", with("/g", "enabled", json!(false))),
+        (15, Kind::Account, "deleted", None),
+        (14, Kind::Account, "moved", Some(reader("/c"))),
+        (
+            13,
+            Kind::Account,
+            "moved",
+            with("/c", "description", json!("no change of access")),
+        ),
+        (12, Kind::Partner, "acme", Some(json!({"enabled": false}))),
+        (11, Kind::Partner, "acme", Some(json!({}))),
+        (8, Kind::Group, "team", Some(team)),
+        (7, Kind::Group, "team", Some(json!({}))),
+    ] {
+        fixture.node.clock.set(hours_ago(hours));
+        match spec {
+            Some(spec) => fixture.put(kind, object, spec).await,
+            None => fixture.delete(kind, object).await,
+        }
+    }
+
+    let all = vec![
+        ("/a", "deleted", 18, 15),
+        ("/b", "moved", 18, 14),
+        ("/c", "moved", 14, 2),
+        ("/d", "paused", 18, 12),
+        ("/d", "paused", 11, 2),
+        ("/e", "expired", 18, 9),
+        ("/f", "member", 18, 2),
+        ("/team", "member", 8, 7),
+    ];
+    let late = vec![("/c", "moved", 6, 5), ("/d", "paused", 6, 5), ("/f", "member", 6, 5)];
+    for (since, until, filter, expected) in [
+        (18, 2, json!({}), all),
+        (6, 5, json!({}), late),
+        (30, 0, json!({"account": "deleted"}), vec![("/a", "deleted", 19, 15)]),
+        (17, 16, json!({"partner": "acme"}), vec![("/d", "paused", 17, 16)]),
+        (40, 30, json!({}), vec![]),
+    ] {
+        let period = hours_ago(since)..hours_ago(until);
+        let report = fixture
+            .dated_report(ReportName::Access, Some(period), filter, None)
+            .await;
+        let rows = expected.into_iter();
+        let rows =
+            rows.map(|(folder, account, from, until)| json!([folder, account, hours_ago(from), hours_ago(until)]));
+        assert_eq!(cells(&report, "folder account from until"), Value::from_iter(rows));
+        assert_eq!(report.gaps.len(), usize::from(since > 20), "{:?}", report.gaps);
+    }
+}
+
+#[tokio::test]
+async fn tenant_sees_the_past_access_of_its_own_accounts_only() {
+    let fixture = Fixture::new();
+    fixture.node.clock.set(hours_ago(10));
+    fixture.put(Kind::Storage, "files", json!({"root": "/srv/files"})).await;
+    fixture.put(Kind::Account, "central", reader("/central")).await;
+
+    // The first tenant has only its name in common with the second.
+    for (account, is_deleted) in [("sales.old", true), ("sales.new", false)] {
+        let folder = format!("/{account}");
+        let tenant = json!({"folders": [{"storage": "files", "path": folder}]});
+        fixture.put(Kind::Tenant, "sales", tenant).await;
+
+        let mut spec = reader(&format!("{folder}/in"));
+        spec["tenant"] = json!("sales");
+        fixture.put(Kind::Account, account, spec).await;
+        fixture.delete(Kind::Account, account).await;
+        if is_deleted {
+            fixture.delete(Kind::Tenant, "sales").await;
+        }
+    }
+
+    let period = Some(hours_ago(24)..NOW);
+    let report = fixture
+        .dated_report(ReportName::Access, period, json!({}), Some("sales"))
+        .await;
+    assert_eq!(cells(&report, "account"), json!([["sales.new"]]));
 }
 
 #[tokio::test]

@@ -27,6 +27,8 @@ pub enum ReportCommand {
     /// The default period is 90 days.
     DormantAccounts(ReportArgs),
     /// Show who can reach which folder
+    ///
+    /// With --since or --until, it shows who could at any time in that period, and from when until when.
     Access(ReportArgs),
     /// List all keys, certificates and tokens
     Credentials(ReportArgs),
@@ -41,7 +43,7 @@ pub enum ReportCommand {
 pub struct ReportArgs {
     #[command(flatten)]
     period: PeriodArgs,
-    /// For access and credentials: an earlier revision, as shown by `argosy history`
+    /// For access and credentials, instead of a period: an earlier revision, as shown by `argosy history`
     #[arg(long, value_name = "REVISION")]
     revision: Option<u64>,
     /// Only the rows about this partner

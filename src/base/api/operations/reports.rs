@@ -15,7 +15,8 @@ use crate::files::{AccountFilter, Period};
 operations! {
     /// Produce a report.
     ///
-    /// The default period is the last 30 days, or 90 for `dormant-accounts`. `access` and `credentials` take a revision instead.
+    /// The default period is the last 30 days, or 90 for `dormant-accounts`. `credentials` takes a revision instead.
+    /// `access` takes either, and by default shows the current revision.
     GetReport: GET "/api/v1/reports/{report}", Auditor + Tenants {
         Path report: ReportName, Query period: Period, Query filter: AccountFilter, Query at: AtRevision,
     } -> Report;
@@ -104,7 +105,7 @@ pub struct Report {
     pub until: Option<UnixMillis>,
     /// The revision of the configuration.
     pub revision: u64,
-    /// The gaps of the audit log in the period, and other reasons why rows may be missing.
+    /// The parts of the period that were not recorded or are in the future, and other reasons why rows may be missing.
     pub gaps: Vec<String>,
     /// How to read it.
     pub notes: Vec<String>,
@@ -131,7 +132,11 @@ impl Report {
         lines.push(format!("Produced by {author} at {}", format_time(self.created_at)));
         lines.extend(self.gaps.iter().map(|gap| format!("Gap: {gap}")));
         if self.gaps.is_empty() && self.since.is_some() {
-            lines.push("The audit log has no known gap in this period.".to_owned());
+            let source = match self.report {
+                ReportName::Access => "history of changes",
+                _ => "audit log",
+            };
+            lines.push(format!("The {source} has no known gap in this period."));
         }
         [lines, self.notes.clone()].concat()
     }

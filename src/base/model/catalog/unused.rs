@@ -109,7 +109,8 @@ mod tests {
             (s3("0"), None),
             (s3("5GiB"), Some("reserve")),
             (report(json!({ "period": "1d" })), None),
-            (report(json!({ "report": "access", "period": "1d" })), Some("period")),
+            (report(json!({ "report": "access", "period": "1d" })), None),
+            (report(json!({ "report": "credentials", "period": "1d" })), Some("period")),
             (report(json!({ "folder": "/reports" })), Some("folder")),
         ] {
             let error = kind.deserialize_spec(&fields).unwrap().validate().err();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::RowQuery;
 use argosy_model::catalog::codec::decode_record;
-use argosy_model::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
+use argosy_model::catalog::history::{ROW_PREFIX, Record, next_position, parse_row_key, row_key};
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::catalog::{Kind, Object, ObjectKey, Rights, Spec, TenantSet, TotpOwner, View};
 use argosy_model::ids::Name;
@@ -51,24 +51,6 @@ pub async fn oldest_revision(api: &AdminApi) -> Result<Option<u64>, Problem> {
         .await?
         .first()
         .map(|(_, record)| record.revision))
-}
-
-/// Returns the position that follows `position` in reading order, if there is one.
-pub fn next_position(position: (u64, u32), reverse: bool) -> Option<(u64, u32)> {
-    let (revision, index) = position;
-    if reverse {
-        match (index.checked_sub(1), revision.checked_sub(1)) {
-            (Some(index), _) => Some((revision, index)),
-            (None, Some(revision)) => Some((revision, u32::MAX)),
-            (None, None) => None,
-        }
-    } else {
-        Some(
-            index
-                .checked_add(1)
-                .map_or((revision.saturating_add(1), 0), |index| (revision, index)),
-        )
-    }
 }
 
 /// Returns `record` without the versions that do not belong to the tenants of `rights`, unless that leaves none. An

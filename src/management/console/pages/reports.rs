@@ -157,9 +157,12 @@ async fn periods(ctx: &Context, name: ReportName) -> Result<Vec<Chip>> {
     let last_month = day_before.strftime("%Y-%m-01").to_string();
     let last_day = day_before.strftime("%F").to_string();
 
-    let chip = |label: &str, since: &str, until: &str| ctx.chip(label, &[("since", since), ("until", until)]);
+    let chip = |label: &str, since: &str, until: &str| {
+        ctx.chip(label, &[("since", since), ("until", until), ("revision", "")])
+    };
+    let default = if name.has_period() { "30 days" } else { "Now" };
     Ok(vec![
-        chip("30 days", "", ""),
+        chip(default, "", ""),
         chip("7 days", &ago(6), ""),
         chip("This month", &this_month, ""),
         chip("Last month", &last_month, &last_day),

@@ -135,6 +135,24 @@ pub fn parse_row_key(key: &[u8]) -> Option<(u64, u32)> {
     Some((u64::from_be_bytes(*revision), u32::from_be_bytes(index)))
 }
 
+/// Returns the revision and row index that follow `position` in reading order, if there are any.
+pub fn next_position(position: (u64, u32), reverse: bool) -> Option<(u64, u32)> {
+    let (revision, index) = position;
+    if reverse {
+        match (index.checked_sub(1), revision.checked_sub(1)) {
+            (Some(index), _) => Some((revision, index)),
+            (None, Some(revision)) => Some((revision, u32::MAX)),
+            (None, None) => None,
+        }
+    } else {
+        Some(
+            index
+                .checked_add(1)
+                .map_or((revision.saturating_add(1), 0), |index| (revision, index)),
+        )
+    }
+}
+
 /// The first row index of the changes that would be regular, but are retained by [`TenantHistory`].
 pub const FIRST_TENANT_INDEX: u32 = 1 << 29;
 /// The first row index of [`RetentionClass::SelfService`] rows. The lower bits are a hash of the object's name, because

@@ -54,9 +54,14 @@ impl ReportName {
         }
     }
 
-    /// Returns whether the report covers a period. The others show the configuration at one revision.
+    /// Returns whether the report always covers a period. The others can show the configuration at one revision.
     pub fn has_period(self) -> bool {
         !matches!(self, Self::Access | Self::Credentials)
+    }
+
+    /// Returns whether the report can cover a period.
+    pub fn takes_period(self) -> bool {
+        self != Self::Credentials
     }
 }
 
@@ -80,7 +85,7 @@ pub struct ReportSchedule {
     #[schemars(length(min = 1, max = 256), extend("x-label" = "Schedule", "x-hint" = ""))]
     pub cron: String,
     /// The time that a report covers, up to its scheduled time. By default, the time since the previous one. Not for
-    /// `access` and `credentials`.
+    /// `credentials`.
     #[serde(default)]
     #[schemars(extend("x-min" = "1s", "x-max" = "3650d"))]
     pub period: Option<TimeSpan>,
@@ -141,7 +146,7 @@ Examples:
 
         refuse_unused(&[
             UnusedFields {
-                applies: !self.report.has_period(),
+                applies: !self.report.takes_period(),
                 condition: "on this report, which shows the current configuration",
                 hint: "remove it",
                 fields: &[("period", self.period.is_some())],

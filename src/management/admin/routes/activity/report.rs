@@ -7,7 +7,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_events::Event;
 use argosy_model::catalog::View;
 use argosy_model::units::TimeSpan;
-use argosy_reports::{ReportRequest, mail_report, produce};
+use argosy_reports::{ReportError, ReportRequest, mail_report, produce};
 
 use super::events::{record, search_failed};
 use super::file::parse_period;
@@ -67,18 +67,26 @@ async fn report(
     let now = call.node.clock.now();
     let mut view = call.view();
 
+    let is_dated = name.has_period() || period.since.is_some() || period.until.is_some();
     let unused = [
         ("revision", at.revision.is_some() && name.has_period()),
-        ("since", period.since.is_some() && !name.has_period()),
+        ("since", period.since.is_some() && !name.takes_period()),
         (
             "until",
-            period.until.is_some() && (!name.has_period() || name == ReportName::DormantAccounts),
+            period.until.is_some() && (!name.takes_period() || name == ReportName::DormantAccounts),
         ),
     ];
     if let Some((field, _)) = unused.into_iter().find(|(_, is_unused)| *is_unused) {
         return Err(Problem::invalid(
             field,
             format!("does not apply to the report `{name}`"),
+        ));
+    }
+
+    if is_dated && at.revision.is_some() {
+        return Err(Problem::invalid(
+            "revision",
+            "cannot be combined with `since` or `until`",
         ));
     }
 
@@ -103,10 +111,11 @@ async fn report(
         .since
         .unwrap_or(until - TimeSpan::days(if name == ReportName::DormantAccounts { 90 } else { 30 }).0);
     let report = produce(
+        call.node.clone(),
         call.audit()?.index.clone(),
         ReportRequest {
             name,
-            period: since..until,
+            period: is_dated.then_some(since..until),
             filter,
             view,
             tenants: call.caller.tenants().cloned(),
@@ -114,7 +123,10 @@ async fn report(
         },
     )
     .await
-    .map_err(search_failed);
+    .map_err(|error| match error {
+        ReportError::Search(error) => search_failed(error),
+        error => Problem::internal(error),
+    });
 
     record(&call, "report", &report);
 

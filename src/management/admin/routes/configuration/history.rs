@@ -6,7 +6,7 @@ use argosy_api::changes::{
     ObjectChange, ObjectDiff, RevisionPage,
 };
 use argosy_api::{Problem, ProblemCode};
-use argosy_model::catalog::history::Record;
+use argosy_model::catalog::history::{Record, next_position};
 use argosy_model::catalog::{Kind, ObjectKey, Spec};
 
 use crate::changes::{diff, history, plan};
@@ -25,7 +25,7 @@ async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHis
     let pattern = Glob::from(pattern);
     let mut from = match options::cursor(&page, parse_cursor)? {
         None => Some((u64::MAX, u32::MAX)),
-        Some(position) => history::next_position(position, true),
+        Some(position) => next_position(position, true),
     };
 
     current_view(&call).await?;
@@ -50,7 +50,7 @@ async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHis
             scanned += 1;
             let position = (record.revision, index);
             next = Some(format!("{}-{index}", record.revision));
-            from = history::next_position(position, true);
+            from = next_position(position, true);
             entries.extend(
                 history::visible(&call.node.view(), &call.caller.rights, record)
                     .filter(matches_filters)
