@@ -227,9 +227,28 @@ fn wait_for_health(dir: &Path, partner: &str, health: &str) {
     });
 }
 
+/// Waits until the stuck file is the only open alert.
+fn wait_for_the_stuck_file(dir: &Path) {
+    eventually("the alert about the stuck file", STARTUP_TIMEOUT, || {
+        let mut summaries = Vec::new();
+        for partner in ["acme", "bank", "globex"] {
+            let output = run_on_first_node(dir, &format!("partner show {partner} -o json"));
+            let shown: serde_json::Value = serde_json::from_str(&output.stdout).unwrap_or_default();
+            let alerts = shown["status"]["alerts"].as_array().into_iter().flatten();
+            let open = alerts.filter(|alert| alert["state"] == "open");
+            summaries.extend(open.map(|alert| alert["explanation"]["summary"].clone()));
+        }
+        let is_only_alert = summaries == [json!("No transfer takes Order.csv of Globex Inc")];
+        is_only_alert.then_some(()).ok_or_else(|| format!("{summaries:?}"))
+    });
+}
+
 fn test_and_delete_partners(dir: &Path) {
     eventually("the bank has its encrypted file", STARTUP_TIMEOUT, || {
         std::fs::metadata(dir.join("files/bank-server/in/PAY-0311.csv.pgp")).map_err(|error| error.to_string())
+    });
+    eventually("the renamed file is delivered", STARTUP_TIMEOUT, || {
+        std::fs::metadata(dir.join("files/erp/globex/PO-7700.csv")).map_err(|error| error.to_string())
     });
     for partner in ["acme", "bank", "globex"] {
         wait_for_health(dir, partner, "healthy");
@@ -254,7 +273,7 @@ fn printed_commands_work_and_ctrl_c_cleans_up() {
             .lines()
             .filter_map(|line| line.strip_prefix("  "))
             .collect();
-        wait_for_health(&dir, "globex", "failing");
+        wait_for_the_stuck_file(&dir);
         let node_3 = run_printed_commands(&commands, &dir, offset);
         test_and_delete_partners(&dir);
         (node_3, dir)

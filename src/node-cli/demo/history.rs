@@ -12,7 +12,7 @@ use argosy_cli::sys;
 use argosy_events::tracking::Tracking;
 use argosy_events::{
     ArrivalRoute, DeadlineProgress, Event, EventOutcome, FileDetails, FileOperation, FileOrigin, FileVerb, Journal,
-    ReasonCode, SourceAction, TransferredFile,
+    SourceAction, TransferredFile,
 };
 use argosy_model::catalog::{Account, Kind, Object, ObjectId, ObjectKey, Partner, StoragePath, Transfer, View};
 use argosy_model::clock::{Clock, UnixMillis};
@@ -26,6 +26,9 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// The number of orders. They get more frequent towards the present, so that some are from today at any time.
 const ORDERS: u32 = 60;
+
+/// The age of the stuck file.
+const STUCK_FOR: Duration = Duration::from_secs(12 * 60);
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -79,12 +82,17 @@ pub fn write(node: &NodeConfig, root: &Path, objects: &[ApiObject]) -> Result {
     for age in 1..=ORDERS {
         history.order(now - Duration::from_secs(26) * age * age, age)?;
     }
+    history.stuck_order(now - STUCK_FOR)?;
 
     for days in [-1, 0] {
         let midnight = now.start_of_day(&jiff::tz::TimeZone::UTC, days);
         history.deadline("acme", midnight + HOUR * 6, midnight + HOUR * 11 / 2)?;
-        // Today's file is still missing, because events in the future are dropped.
-        let arrival = if days == 0 { now + HOUR } else { midnight + HOUR * 2 / 3 };
+        // Only yesterday's order was late, so that the stuck file is the only alert.
+        let arrival = if days == 0 {
+            midnight - HOUR / 3
+        } else {
+            midnight + HOUR * 2 / 3
+        };
         history.deadline("globex", midnight, arrival)?;
     }
 
@@ -137,92 +145,128 @@ impl History<'_> {
         Ok(())
     }
 
+    /// Stores an order that the transfer of its partner does not take.
+    fn stuck_order(&mut self, time: UnixMillis) -> Result {
+        let order = Order::new("globex", "Order.csv".to_owned(), time, 0);
+        self.upload(&order)?;
+        self.store(&order, "/partners/globex/inbox")?;
+        Ok(())
+    }
+
+    /// Invents an order that was delivered and archived.
     fn order(&mut self, time: UnixMillis, age: u32) -> Result {
         let account = if age.is_multiple_of(3) { "globex" } else { "acme" };
-        let is_rejected = age % 40 == 9;
-        let has_failed = age % 30 == 6;
-        let name = format!("PO-{}.{}", 7700 - age, if is_rejected { "exe" } else { "csv" });
-        let content = format!(
-            "order,article,quantity\n{}",
-            format!("{},A-{age},12\n", 7700 - age).repeat((age * 37 % 400 + 20) as usize)
-        );
-        let size = content.len() as u64;
-        let sha256 = Some(hex::encode(sha256(content.as_bytes())));
+        let order = Order::new(account, format!("PO-{}.csv", 7700 - age), time, age);
+        let tracking = self.upload(&order)?;
+
         let storage = Name::parse("files")?;
-        let path = |folder: &str| VirtualPath::parse(format!("{folder}/{account}/{name}").as_bytes());
+        let put = |folder: &str| -> Result<TransferredFile> {
+            Ok(TransferredFile {
+                target_storage: Some(storage.clone()),
+                target: Some(self.store(&order, &format!("/{folder}/{account}"))?),
+                sha256: Some(order.sha256()),
+                origin: Box::new(FileOrigin::new(tracking.as_ref(), &self.view)),
+                destinations: vec![format!("files:/erp/{account}")],
+                ..TransferredFile::new(
+                    format!("{account}-in").parse()?,
+                    StoragePath::new(&storage, &order.source()?),
+                    order.size(),
+                )
+            })
+        };
+        let events = [
+            Event::TransferDelivered { file: put("erp")? },
+            Event::TransferCompleted {
+                file: put("archive")?,
+                action: SourceAction::Archived,
+            },
+        ];
+
+        let delivered = time + Duration::from_secs(1);
+        self.events.extend(events.map(|event| (delivered, event)));
+        Ok(())
+    }
+
+    /// Invents the arrival of an order in the inbox of its account.
+    fn upload(&mut self, order: &Order) -> Result<Option<Tracking>> {
+        let account = order.account;
         let sender_id = self.view.id_of(&ObjectKey::new(Kind::Account, &Name::parse(account)?));
-        let tracking = Tracking::generate(time, account.to_owned(), sender_id);
-        let source = VirtualPath::parse(format!("/partners/{account}/inbox/{name}").as_bytes())?;
-        let mut upload = FileOperation {
+        let tracking = Tracking::generate(order.time, account.to_owned(), sender_id);
+
+        let upload = FileOperation {
             verb: FileVerb::Arrived,
             account: account.parse()?,
             peer: ([192, 0, 2, account.len() as u8], 50_000).into(),
             service: "sftp".parse()?,
             protocol: "sftp",
-            session: SessionId(age.into()),
-            bytes: size,
+            session: SessionId(order.age.into()),
+            bytes: order.size(),
             duration_us: 40_000,
             outcome: EventOutcome::Success,
-            path: VirtualPath::parse(format!("/inbox/{name}").as_bytes())?,
+            path: VirtualPath::parse(format!("/inbox/{}", order.name).as_bytes())?,
             target: None,
             details: Box::new(FileDetails {
                 tracking: tracking.clone(),
-                storage: Some(storage.clone()),
-                storage_path: Some(source.clone()),
-                size: Some(size),
-                sha256: sha256.clone(),
+                storage: Some(Name::parse("files")?),
+                storage_path: Some(order.source()?),
+                size: Some(order.size()),
+                sha256: Some(order.sha256()),
+                via: Some(ArrivalRoute::Upload),
                 ..FileDetails::default()
             }),
         };
-        if is_rejected {
-            upload.verb = FileVerb::UploadAborted;
-            upload.outcome = EventOutcome::Failed(
-                ReasonCode::Infected,
-                "the file contains Eicar-Test-Signature".to_owned(),
-            );
-            self.events.push((time, Event::FileOperation(upload)));
-            return Ok(());
-        }
-        upload.details.via = Some(ArrivalRoute::Upload);
-        self.events.push((time, Event::FileOperation(upload)));
+        self.events.push((order.time, Event::FileOperation(upload)));
+        Ok(tracking)
+    }
 
-        let put = |folder: &str| -> Result<TransferredFile> {
-            let stored = self.root.join(folder).join(account);
-            sys::create_private_dir(&stored)?;
-            std::fs::write(stored.join(&name), &content)?;
-            std::fs::File::open(stored.join(&name))?
-                .set_modified(std::time::UNIX_EPOCH + Duration::from_millis(time.0.try_into()?))?;
-            Ok(TransferredFile {
-                target_storage: Some(storage.clone()),
-                target: Some(path(folder)?),
-                sha256: sha256.clone(),
-                origin: Box::new(FileOrigin::new(tracking.as_ref(), &self.view)),
-                destinations: vec![format!("files:/erp/{account}")],
-                ..TransferredFile::new(
-                    format!("{account}-in").parse()?,
-                    StoragePath::new(&storage, &source),
-                    size,
-                )
-            })
-        };
-        let events = if has_failed {
-            vec![Event::TransferFailed {
-                file: put("failed")?,
-                attempts: 5,
-                reason: "storage `files`: permission denied".to_owned(),
-            }]
-        } else {
-            vec![
-                Event::TransferDelivered { file: put("erp")? },
-                Event::TransferCompleted {
-                    file: put("archive")?,
-                    action: SourceAction::Archived,
-                },
-            ]
-        };
-        self.events
-            .extend(events.into_iter().map(|event| (time + Duration::from_secs(1), event)));
-        Ok(())
+    /// Writes an order to a folder of the storage, and returns its path there.
+    fn store(&self, order: &Order, folder: &str) -> Result<VirtualPath> {
+        let stored = self.root.join(folder.trim_start_matches('/'));
+        sys::create_private_dir(&stored)?;
+
+        let file = stored.join(&order.name);
+        let modified = std::time::UNIX_EPOCH + Duration::from_millis(order.time.0.try_into()?);
+        std::fs::write(&file, &order.content)?;
+        std::fs::File::open(&file)?.set_modified(modified)?;
+
+        Ok(VirtualPath::parse(format!("{folder}/{}", order.name).as_bytes())?)
+    }
+}
+
+/// A file that a partner has uploaded.
+struct Order {
+    account: &'static str,
+    name: String,
+    time: UnixMillis,
+    /// Determines its number, its size and its session.
+    age: u32,
+    content: String,
+}
+
+impl Order {
+    fn new(account: &'static str, name: String, time: UnixMillis, age: u32) -> Self {
+        let lines = format!("{},A-{age},12\n", 7700 - age).repeat((age * 37 % 400 + 20) as usize);
+        Self {
+            account,
+            name,
+            time,
+            age,
+            content: format!("order,article,quantity\n{lines}"),
+        }
+    }
+
+    fn size(&self) -> u64 {
+        self.content.len() as u64
+    }
+
+    fn sha256(&self) -> String {
+        hex::encode(sha256(self.content.as_bytes()))
+    }
+
+    /// Returns where it arrived.
+    fn source(&self) -> Result<VirtualPath> {
+        let path = format!("/partners/{}/inbox/{}", self.account, self.name);
+        Ok(VirtualPath::parse(path.as_bytes())?)
     }
 }
 

@@ -5,6 +5,7 @@
     public_host: 127.0.0.1
     organization: Example Ltd
     audit: { hash_files: true }
+    alert_delay: 10s
 - kind: storage
   name: files
   spec:
@@ -100,7 +101,7 @@
 - kind: expected-file
   name: acme
   spec: { partner: acme, account: acme, folder: /inbox, include: ["PO-*.csv"], cron: "0 6 * * *" }
-# A drop box whose price list is late.
+# A drop box with a stuck file. history.rs stores an order whose name does not match the filter.
 - kind: partner
   name: globex
   spec:
@@ -120,14 +121,15 @@
   name: globex-in
   spec:
     partner: globex
-    source: { storage: files, path: /partners/globex/inbox }
+    source: { storage: files, path: /partners/globex/inbox, include: ["PO-*"] }
+    trigger: { interval: 5s }
     destinations: [{ storage: files, path: /erp/globex, overwrite: rename }]
     after: archive
     archive: { path: /archive/globex }
     error_folder: { path: /failed/globex }
 - kind: expected-file
   name: globex
-  spec: { partner: globex, account: globex, folder: /inbox, include: [price-list.csv], cron: "0 0 * * *" }
+  spec: { partner: globex, account: globex, folder: /inbox, include: ["PO-*.csv"], cron: "0 0 * * *" }
 # An encrypted push.
 - kind: partner
   name: bank
