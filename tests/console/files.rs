@@ -93,10 +93,11 @@ fn each_question_takes_two_clicks() {
     let destroyed = cluster.nodes.remove(0);
     destroyed.kill();
     std::fs::remove_dir_all(&destroyed.data_dir).unwrap();
-    await_text(&cluster, 0, "status", "holds files");
+    await_text(&cluster, 0, "alerts?state=open", "blocked.csv");
 
     let mut console = Console::sign_in(&cluster, "operator");
-    console.wait_for_text(&format!("Affects {}", acme.name));
+    console.wait_for_text("Files that could not be delivered");
+    console.wait_for_text("Late files");
     console.assert_accessible();
     console.screenshots("today");
     console.click_text("Arrived today");
@@ -119,7 +120,9 @@ fn each_question_takes_two_clicks() {
 
     console.open("/console");
     console.click_text("Failed today");
-    console.wait_until("/blocked.csv[^]*Failed[^]*exists/.test(document.querySelector('tbody')?.innerText)");
+    console.wait_until(
+        "/blocked.csv[^]*Failed[^]*(exists|not be delivered)/.test(document.querySelector('tbody')?.innerText)",
+    );
 
     std::fs::remove_file(other.home.join("erp/yesterday.csv")).unwrap();
     console.open("/console");

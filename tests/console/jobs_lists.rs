@@ -51,8 +51,7 @@ fn find_why_a_file_of_yesterday_failed_and_send_it_again() {
     console.assert_accessible();
     console.screenshots("files-yesterday");
     console.click_text("payments.xml");
-    console.wait_for_text(&format!("This file did not reach {}.", bank.name));
-    console.wait_until("document.querySelector('#cause').innerText.includes('exists')");
+    console.wait_until("document.querySelector('#cause')?.innerText.includes('exists')");
     console.assert_accessible();
     console.screenshots("file-failed");
 

@@ -5,6 +5,7 @@ mod accounts;
 
 // Activity.
 mod activity;
+mod alerts;
 mod files;
 mod jobs_lists;
 mod jobs_transfer;

@@ -31,11 +31,10 @@ impl PartnerPages {
     /// Clicks the control with `text`, and waits for the page that it loads.
     #[track_caller]
     fn follow(&mut self, text: &str) {
-        self.console
-            .evaluate("document.querySelector('main').dataset.left = true");
+        self.console.evaluate("window.isLeft = true");
         self.console.click_text(text);
         self.console
-            .wait_until("document.querySelector('main:not([data-left])') && document.readyState === 'complete'");
+            .wait_until("!window.isLeft && document.querySelector('main') && document.readyState === 'complete'");
     }
 
     fn text(&mut self, selector: &str) -> String {

@@ -15,7 +15,7 @@ use crate::support::{Account, Cluster, Login, concurrent_guard, eventually};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[track_caller]
-fn await_file(path: &Path, content: &[u8]) {
+pub(super) fn await_file(path: &Path, content: &[u8]) {
     eventually("the delivered file", TIMEOUT, || match fs::read(path) {
         Ok(found) if found == content => Ok(()),
         other => Err(format!("{other:?}")),
@@ -24,7 +24,7 @@ fn await_file(path: &Path, content: &[u8]) {
 
 /// Waits until `page` contains `text`, checks that it escapes hostile names, and returns it.
 #[track_caller]
-fn await_page(client: &Client, page: &str, text: &str) -> String {
+pub(super) fn await_page(client: &Client, page: &str, text: &str) -> String {
     eventually(&format!("{text} on {page}"), TIMEOUT, || {
         let html = client.get(page).assert_ok().text();
         assert!(!html.contains("<img src=x"), "{html}");

@@ -55,32 +55,6 @@ pub fn explain(view: &View, id: &str, alert: &Alert, files: Files<'_>) -> Explan
     }
 }
 
-/// Returns the heading of a group of alerts that have `cause`.
-pub fn heading(cause: Cause) -> &'static str {
-    match cause {
-        Cause::LoginRefused => "Servers that refuse our login",
-        Cause::Untrusted => "Servers that are not trusted",
-        Cause::Unreachable => "Servers that do not respond",
-        Cause::Full => "No room for files",
-        Cause::Blocked => "Blocked transfers",
-        Cause::InDoubt => "Files that may not have arrived",
-        Cause::Failed => "Files that could not be delivered",
-        Cause::Late => "Late files",
-        Cause::Misconfigured => "Partners that cannot exchange files",
-        Cause::Infected => "Infected uploads",
-        Cause::Refused => "Refused uploads",
-        Cause::Unmatched => "Files that no transfer takes",
-        Cause::Incomplete => "Files that wait for other files",
-        Cause::Interrupted => "Interrupted uploads",
-        Cause::TemporaryName => "Uploads that kept a temporary name",
-        Cause::LoginFailed => "Partners that cannot log in",
-        Cause::Held => "Files that wait to be released",
-        Cause::Paused => "Files that wait for a pause to end",
-        Cause::Uncollected => "Files that were not collected",
-        Cause::Unknown => "Other alerts",
-    }
-}
-
 struct Wording<'a> {
     view: &'a View,
     id: &'a str,
@@ -219,7 +193,10 @@ impl Wording<'_> {
             Cause::Unmatched => vec![self.rename(), self.edit("Change the filter"), self.delete()],
             Cause::TemporaryName => vec![self.rename(), self.delete()],
             Cause::Incomplete | Cause::Uncollected => vec![self.delete()],
-            Cause::Held => vec![self.on_record(RemedyAction::Release), self.on_record(RemedyAction::Skip)],
+            Cause::Held => vec![
+                self.on_record(RemedyAction::Release),
+                self.on_record(RemedyAction::Skip),
+            ],
             Cause::Paused => {
                 let ObjectKey { kind, name } = &self.alert.subject;
                 vec![self.remedy(RemedyAction::Resume, "Resume", format!("{kind} resume {name}"))]

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use argosy_api::audit::{EventFilter, Order};
 use argosy_api::files::{
     AccountFilter, Delivery, DueTime, DueTimes, GetFile, ListDeadlines, ListFiles, LocationRole, Period, ResendFiles,
     ResendSelection, Resends, TrackedFile, TrackedFiles, TrackingFilter, TrackingState,
@@ -14,8 +13,9 @@ use argosy_model::catalog::{Transfer, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_util::text::{plural, visible};
 
-use super::activity::{EventRow, find, records};
+use super::alerts::Panel;
 use super::file_queue;
+use super::timeline::{Entry, Timeline};
 use crate::filters::Chip;
 use crate::html::{self, cause};
 use crate::places::Places;
@@ -24,7 +24,7 @@ use crate::prelude::*;
 /// Files per page, and so per selection.
 const PAGE_SIZE: usize = 50;
 
-/// Maximum number of events in a timeline, and of due times on a page.
+/// Maximum number of due times on a page.
 const MAX_ROWS: usize = 200;
 
 /// The label and `state` of each chip of Files.
@@ -59,6 +59,37 @@ pub fn href(id: impl ToString) -> String {
 /// Returns the URL of the `expected-file` that a due time belongs to.
 pub fn deadline_href(due: &DueTime) -> String {
     crate::navigation::object_url(Kind::ExpectedFile, due.deadline.as_str())
+}
+
+/// The state of a file as it is shown.
+pub struct Badge {
+    /// The text.
+    pub label: String,
+    /// The CSS class.
+    pub tone: &'static str,
+}
+
+/// Returns the badge of a file. One that cannot move on never looks as if it were done.
+pub fn badge(file: &TrackedFile) -> Badge {
+    let cause = file.explanation.as_ref().and_then(|explanation| explanation.cause);
+    match file.state {
+        TrackingState::Arrived | TrackingState::Delivered | TrackingState::Collected if cause.is_some() => Badge {
+            label: "Needs attention".to_owned(),
+            tone: "warning",
+        },
+        state => Badge {
+            label: html::label(state),
+            tone: super::transfers::tone(state),
+        },
+    }
+}
+
+/// Says in one line why a file waits or has failed.
+pub fn summary(file: &TrackedFile) -> Option<String> {
+    match &file.explanation {
+        Some(explanation) => Some(explanation.summary.clone()),
+        None => file.reason.as_ref().map(cause),
+    }
 }
 
 /// Returns the period in the query.
@@ -310,14 +341,15 @@ pub fn keep_form<T>(result: Result<T>) -> Result<Result<T>> {
 struct FilePage<'a> {
     ctx: &'a Context,
     file: TrackedFile,
-    rows: Vec<EventRow<'a>>,
-    is_partial: bool,
+    /// Why it waits or needs a person.
+    panel: Option<Panel>,
+    entries: Vec<Entry<'a>>,
     places: Arc<Places>,
     resending: Resending,
 }
 
 impl FilePage<'_> {
-    /// Says what went wrong, for a file that has a `reason`.
+    /// Says what went wrong, for a file that has a `reason` but no explanation.
     fn verdict(&self) -> String {
         let state = self.file.state;
         let affected = self.file.deliveries.iter().filter(|delivery| delivery.state == state);
@@ -335,15 +367,11 @@ impl FilePage<'_> {
 }
 
 async fn show(ctx: Context, Path(id): Path<String>) -> Result {
-    let filter = EventFilter {
-        tracking_id: Some(id.clone()),
-        ..EventFilter::default()
-    };
-    let events = find(&ctx, filter, Order::Oldest, first(MAX_ROWS)).await?;
+    let timeline = Timeline::load(&ctx, &id).await?;
 
     let file = match ctx.call(GetFile { id: id.clone() }).await {
         // It has never had more than a temporary name.
-        Err(error) if error.status == StatusCode::NOT_FOUND && !events.events.is_empty() => {
+        Err(error) if error.status == StatusCode::NOT_FOUND && !timeline.is_empty() => {
             return Ok(ctx.redirect(&url("/console/activity", &[("tracking_id", &id)]), ""));
         }
         file => file?,
@@ -351,14 +379,12 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
 
     let places = Places::load(&ctx).await;
     let resending = Resending::load(&ctx, std::slice::from_ref(&file), places.clone()).await;
-    let records = records(&events)?;
-    let rows = records.iter().map(EventRow::new).collect();
 
     render(&FilePage {
         ctx: &ctx,
+        panel: Panel::of_file(&ctx, &file),
         file,
-        rows,
-        is_partial: events.next.is_some(),
+        entries: timeline.entries(),
         places,
         resending,
     })

@@ -11,12 +11,14 @@ mod setup;
 
 // Activity.
 mod activity;
+mod alerts;
 mod file_queue;
 mod files;
 mod handlers;
 mod pause;
 mod recipes;
 mod reports;
+mod timeline;
 mod transfers;
 
 // Operations.
@@ -62,6 +64,7 @@ pub fn routes() -> Router {
         setup::routes(),
         // Activity.
         activity::routes(),
+        alerts::routes(),
         files::routes(),
         reports::routes(),
         handlers::routes(),

@@ -77,6 +77,32 @@ impl Cause {
     pub fn family(self) -> Self {
         if self.is_outage() { Self::Blocked } else { self }
     }
+
+    /// Returns the heading of a group of alerts that have this cause.
+    pub fn heading(self) -> &'static str {
+        match self {
+            Self::LoginRefused => "Servers that refuse our login",
+            Self::Untrusted => "Servers that are not trusted",
+            Self::Unreachable => "Servers that do not respond",
+            Self::Full => "No room for files",
+            Self::Blocked => "Blocked transfers",
+            Self::InDoubt => "Files that may not have arrived",
+            Self::Failed => "Files that could not be delivered",
+            Self::Late => "Late files",
+            Self::Misconfigured => "Partners that cannot exchange files",
+            Self::Infected => "Infected uploads",
+            Self::Refused => "Refused uploads",
+            Self::Unmatched => "Files that no transfer takes",
+            Self::Incomplete => "Files that wait for other files",
+            Self::Interrupted => "Interrupted uploads",
+            Self::TemporaryName => "Uploads that kept a temporary name",
+            Self::LoginFailed => "Partners that cannot log in",
+            Self::Held => "Files that wait to be released",
+            Self::Paused => "Files that wait for a pause to end",
+            Self::Uncollected => "Files that were not collected",
+            Self::Unknown => "Other alerts",
+        }
+    }
 }
 
 impl std::fmt::Display for Cause {

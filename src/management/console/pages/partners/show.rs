@@ -13,6 +13,7 @@ use argosy_model::catalog::{As2Settings, Contact, ObjectKey, Partner, StorageFol
 
 use crate::html::label;
 use crate::navigation::{form_url, object_url};
+use crate::pages::alerts::Panel;
 use crate::places::Places;
 use crate::prelude::*;
 
@@ -31,7 +32,14 @@ fn health_tone(health: &PartnerHealth) -> &'static str {
         PartnerHealth::Healthy => "ok",
         PartnerHealth::Warning => "warning",
         PartnerHealth::Failing => "danger",
-        PartnerHealth::Disabled | PartnerHealth::Unknown => "",
+        PartnerHealth::Unused | PartnerHealth::Disabled | PartnerHealth::Unknown => "",
+    }
+}
+
+fn health_label(health: &PartnerHealth) -> String {
+    match health {
+        PartnerHealth::Unused => "Not used yet".to_owned(),
+        other => label(other),
     }
 }
 
@@ -123,6 +131,7 @@ struct PartnerPage<'a> {
     folders: Vec<StoragePath>,
     is_enabled: bool,
     sends_as2: bool,
+    alerts: Vec<Panel>,
     status: PartnerStatus,
     test: Option<PartnerTest>,
     places: Arc<Places>,
@@ -175,6 +184,7 @@ async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result 
         folders: folders.iter().map(StorageFolder::location).collect(),
         is_enabled: status.health != PartnerHealth::Disabled,
         sends_as2: partner.spec[field!(Partner, as2)][field!(As2Settings, url)].is_string(),
+        alerts: Panel::of_alerts(ctx, &status.alerts),
         status,
         test,
         places,

@@ -390,7 +390,7 @@ fn unedited_draft(kind: Kind, spec: &Value) -> Value {
 }
 
 /// Returns the field `back` if it names a page of the console.
-fn back(fields: &Fields) -> String {
+pub fn back(fields: &Fields) -> String {
     let back = fields.get("back");
     let is_local = back
         .strip_prefix("/console")

@@ -18,6 +18,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::text::{plural, visible};
 
+use super::alerts::Panel;
 use crate::objects;
 use crate::places::Places;
 use crate::prelude::*;
@@ -94,6 +95,7 @@ struct TransferPage<'a> {
     base: String,
     transfer: Typed<Transfer>,
     status: TransferStatus,
+    alerts: Vec<Panel>,
     /// The report in `status`, or an empty one.
     report: TransferReport,
     route: route::Route,
@@ -126,6 +128,11 @@ impl TransferPage<'_> {
 
     fn relative(&self, path: &VirtualPath) -> String {
         super::file_queue::relative(&self.transfer, path)
+    }
+
+    /// Returns whether an alert or the route already says why the transfer is blocked.
+    fn explains(&self, error: &str) -> bool {
+        self.route.shows(error) || self.status.alerts.iter().any(|alert| alert.cause.is_outage())
     }
 
     /// Returns whether files need attention.
@@ -165,6 +172,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
         transfer,
         report,
         route,
+        alerts: Panel::of_alerts(&ctx, &status.alerts),
         status,
         files,
     })
