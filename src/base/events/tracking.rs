@@ -1,5 +1,6 @@
 //! The tracking IDs that events carry, and the state of a file that follows from its events.
 
+use argosy_model::catalog::tables::change_requests::ADMINISTRATOR_SENDER;
 use argosy_model::catalog::{Kind, ObjectId, StoragePath, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Explanation;
@@ -14,9 +15,6 @@ use crate::Event;
 /// How long after its placement a file may have been modified and still be the same, in milliseconds. Clients set times
 /// afterwards, and a storage has its own clock.
 const MODIFICATION_MARGIN: i64 = 60_000;
-
-/// What precedes the name of an administrator who is the sender of a file.
-const ADMINISTRATOR_PREFIX: &str = "administrator:";
 
 /// What every event about a file says about its identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +42,7 @@ impl Tracking {
 
     /// Identifies a new file that the administrator `name` uploads.
     pub fn for_administrator(now: UnixMillis, name: &str) -> Option<Self> {
-        Self::generate(now, format!("{ADMINISTRATOR_PREFIX}{name}"), None)
+        Self::generate(now, format!("{ADMINISTRATOR_SENDER}{name}"), None)
     }
 
     /// Returns the administrator who has uploaded the file. An account that imitates the name has a `sender_id`.
@@ -52,7 +50,7 @@ impl Tracking {
         if self.sender_id.is_some() {
             return None;
         }
-        self.sender.as_deref()?.strip_prefix(ADMINISTRATOR_PREFIX)
+        self.sender.as_deref()?.strip_prefix(ADMINISTRATOR_SENDER)
     }
 
     /// Identifies a file without a sender, in the same way on every node.

@@ -1,7 +1,7 @@
 //! Decides which held files an administrator may release. `attempt::release` holds them.
 
 use argosy_api::transfers::{FileAction, FileState, HeldFile, MAX_FILES, ReleaseRequest, TransferError};
-use argosy_model::catalog::tables::change_requests::Person;
+use argosy_model::catalog::tables::change_requests::{ADMINISTRATOR_SENDER, Person};
 use tokio::sync::oneshot;
 
 use super::TransferRun;
@@ -125,8 +125,14 @@ impl TransferRun {
         }
 
         let view = (self.node.views)();
-        let indexed = tracked.and_then(|tracked| tracked.sender);
-        let mut senders = tracking.sender.iter().chain(&indexed);
-        Ok(senders.any(|sender| person.may_have_sent(&view, sender)))
+        let mut senders = Vec::from_iter(tracking.sender.clone());
+        if let Some(tracked) = tracked {
+            senders.extend(tracked.sender);
+
+            // Whoever gives a file the name or the folder that the transfer selects has sent it too.
+            senders.extend(tracked.renamed_by.map(|name| format!("{ADMINISTRATOR_SENDER}{name}")));
+        }
+
+        Ok(senders.iter().any(|sender| person.may_have_sent(&view, sender)))
     }
 }

@@ -36,6 +36,7 @@ impl FileRow {
             FileState::Retrying if has_failed => Cause::Failed,
             FileState::Failed => Cause::Failed,
             FileState::InDoubt => Cause::InDoubt,
+            FileState::Held => Cause::Held,
             FileState::Active | FileState::Retrying | FileState::Skipped | FileState::Kept | FileState::Unknown => {
                 return None;
             }

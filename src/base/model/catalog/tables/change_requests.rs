@@ -18,7 +18,7 @@ use crate::ids::Name;
 /// Stands for everyone who uses the local socket of a node. No administrator can have this name.
 const SOCKET_USER: &str = "/socket";
 /// Starts the tracking sender of a file that an administrator has uploaded.
-const ADMINISTRATOR_SENDER: &str = "administrator:";
+pub const ADMINISTRATOR_SENDER: &str = "administrator:";
 
 /// The change requests, and the issuers of administrators' credentials. Cloning is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use argosy_api::alerts::{AlertSelection, DismissAlerts, Remedy, RetryAlerts};
+use argosy_api::alerts::{AlertFile, AlertSelection, DismissAlerts, Remedy, RetryAlerts};
 use argosy_api::partners::ResumePartner;
 use argosy_api::transfers::{FileSelection, ReleaseFiles, ResumeTransfer, RetryFiles, SkipFiles};
-use argosy_model::catalog::StoragePath;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::text::{plural, visible};
@@ -30,14 +29,17 @@ pub fn href(action: &str) -> String {
 pub struct SourceFile {
     transfer: Name,
     path: VirtualPath,
+    /// The tracking ID, which keeps a release from applying to a later file at that path.
+    id: Option<String>,
 }
 
 impl SourceFile {
-    /// Names the file at `location`, in the transfer that `remedy` is about.
-    pub fn new(remedy: &Remedy, location: &StoragePath) -> Self {
+    /// Names `file` in the transfer that `remedy` is about.
+    pub fn new(remedy: &Remedy, file: &AlertFile) -> Self {
         Self {
             transfer: remedy.object.name.clone(),
-            path: location.path.clone(),
+            path: file.location.path.clone(),
+            id: file.id.clone(),
         }
     }
 }
@@ -92,16 +94,20 @@ async fn dismiss(ctx: &Context) -> Result<String> {
 
 /// Changes the files of each transfer. A transfer that refuses does not keep the others from being asked.
 async fn change_files(ctx: &Context, change: FileChange) -> Result<String> {
-    let mut by_transfer = BTreeMap::<Name, Vec<VirtualPath>>::new();
+    let mut by_transfer = BTreeMap::<Name, FileSelection>::new();
     for field in ctx.form.all("file") {
         let file: SourceFile = serde_json::from_str(field).map_err(Error::invalid)?;
-        by_transfer.entry(file.transfer).or_default().push(file.path);
+        let selection = by_transfer.entry(file.transfer).or_default();
+
+        selection.paths.push(file.path);
+        if matches!(change, FileChange::Release) {
+            selection.ids.extend(file.id);
+        }
     }
 
     let mut count = 0;
     let mut refusal = None;
-    for (name, paths) in by_transfer {
-        let selection = FileSelection { paths, all: false };
+    for (name, selection) in by_transfer {
         let result = match change {
             FileChange::Retry => ctx.call(RetryFiles { name, selection }).await,
             FileChange::Skip => ctx.call(SkipFiles { name, selection }).await,

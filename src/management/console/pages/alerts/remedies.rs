@@ -71,7 +71,7 @@ impl Button {
 pub fn of_alert(ctx: &Context, explanation: &Explanation, only_file: Option<&AlertFile>) -> Vec<Button> {
     ranked(explanation, |remedy| {
         if needs_file(explanation, remedy) {
-            on_file(ctx, explanation, remedy, &only_file?.location)
+            on_file(ctx, explanation, remedy, only_file?)
         } else {
             on_object(ctx, explanation, remedy)
         }
@@ -83,7 +83,7 @@ pub fn of_listed_file(ctx: &Context, explanation: &Explanation, file: &AlertFile
     let remedies = explanation.remedies.iter();
     let remedies = remedies.filter(|remedy| needs_file(explanation, remedy));
     remedies
-        .filter_map(|remedy| on_file(ctx, explanation, remedy, &file.location))
+        .filter_map(|remedy| on_file(ctx, explanation, remedy, file))
         .collect()
 }
 
@@ -96,7 +96,13 @@ pub fn of_tracked_file(ctx: &Context, explanation: &Explanation, file: &TrackedF
         }
 
         match locate(file, remedy) {
-            Some(location) => on_file(ctx, explanation, remedy, location),
+            Some(location) => {
+                let copy = AlertFile {
+                    location: location.clone(),
+                    id: Some(file.id.clone()),
+                };
+                on_file(ctx, explanation, remedy, &copy)
+            }
             // The transfer has moved it to its error folder, and has no record of it.
             None if is_retry && ctx.can_operate() => Some(
                 Button::form(ctx, &remedy.label, "/console/files".to_owned())
@@ -158,7 +164,7 @@ fn held_files(alerts: &[Alert]) -> Vec<SourceFile> {
     for alert in alerts {
         let mut remedies = alert.explanation.remedies.iter();
         if let Some(remedy) = remedies.find(|remedy| remedy.action == RemedyAction::Release) {
-            held.extend(alert.files.iter().map(|file| SourceFile::new(remedy, &file.location)));
+            held.extend(alert.files.iter().map(|file| SourceFile::new(remedy, file)));
         }
     }
     held
@@ -254,11 +260,12 @@ fn test(ctx: &Context, remedy: &Remedy) -> Option<Button> {
     }
 }
 
-fn on_file(ctx: &Context, explanation: &Explanation, remedy: &Remedy, location: &StoragePath) -> Option<Button> {
+fn on_file(ctx: &Context, explanation: &Explanation, remedy: &Remedy, file: &AlertFile) -> Option<Button> {
     if !ctx.can_operate() {
         return None;
     }
 
+    let location = &file.location;
     let label = remedy.label.as_str();
     let name = visible(file_name(location));
 
@@ -267,7 +274,7 @@ fn on_file(ctx: &Context, explanation: &Explanation, remedy: &Remedy, location: 
         Button::link(label, format!("{page}#{fragment}"))
     };
     let change = |action: &str| {
-        let file = SourceFile::new(remedy, location);
+        let file = SourceFile::new(remedy, file);
         Button::form(ctx, label, actions::href(action)).with("file", json!(file))
     };
 

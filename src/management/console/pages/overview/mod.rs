@@ -3,10 +3,14 @@
 mod attention;
 mod chart;
 
+use std::collections::BTreeSet;
+
 use argosy_api::alerts::{Alert, AlertFilter, AlertState, ListAlerts};
 use argosy_api::files::{AccountFilter, DeadlineState, DueTime, GetFileCounts, ListDeadlines, Period, Totals};
 use argosy_api::status::{GetStatus, NodeState, NodeStatus, Severity, Status};
 use argosy_api::usage::GetTraffic;
+use argosy_model::health::StorageState;
+use argosy_model::ids::Name;
 use jiff::tz::TimeZone;
 
 use self::attention::{Group, Item};
@@ -80,6 +84,7 @@ async fn overview(ctx: Context) -> Result {
 
     let findings = status.findings.iter().filter(|finding| finding.alert.is_none());
     let mut findings = Vec::from_iter(findings.map(Item::of_finding));
+    findings.extend(full_storages(&status.nodes));
     if !is_empty && !ctx.is_limited() && !has_any(&ctx, Kind::BackupSchedule).await? {
         let message = "No backups of the configuration are scheduled".to_owned();
         let href = "/console/resources/backup-schedules".to_owned();
@@ -158,6 +163,19 @@ fn health(status: &Status, alerts: &[Alert]) -> Health {
         };
     }
     nodes
+}
+
+/// Returns our own storages that are full. That is no problem of a node, and raises an alert only once a file is refused.
+fn full_storages(nodes: &[NodeStatus]) -> Vec<Item> {
+    let storages = nodes.iter().flat_map(|node| &node.storages);
+    let full = storages.filter(|(_, storage)| !storage.remote && storage.state == StorageState::Full.as_str());
+    let names = BTreeSet::from_iter(full.map(|(name, _)| name));
+
+    let warning = |name: &Name| {
+        let href = crate::navigation::object_url(Kind::Storage, name.as_str());
+        Item::warning(format!("Storage {name} is full"), href)
+    };
+    names.into_iter().map(warning).collect()
 }
 
 /// Returns whether this node knows an object of a kind. It does not wait for a leader.
