@@ -8,7 +8,6 @@ use argosy_model::catalog::tables::alerts::Cause;
 
 use super::notice::{Audience, Item, Topic};
 use super::told::Receipt;
-use crate::alerts::heading;
 
 /// Maximum size of the items of a mail as JSON, which is well below that of a value in the state of a job.
 const MAX_ITEM_BYTES: usize = 32 * 1024;
@@ -100,7 +99,7 @@ impl Letter {
         match (self.topic, causes.as_slice()) {
             (Topic::Expiring, _) => format!("{count} credentials expire soon or have expired"),
             (Topic::Ended, _) => format!("{count} problems have ended"),
-            (_, [Some(cause)]) => format!("{} ({count})", heading(*cause)),
+            (_, [Some(cause)]) => format!("{} ({count})", cause.heading()),
             (Topic::Late, _) => format!("{count} deadlines were missed"),
             (Topic::Failed, _) => format!("{count} problems with files"),
         }
@@ -110,7 +109,7 @@ impl Letter {
     fn groups(&self, console: &str) -> Vec<String> {
         let mut blocks = Vec::new();
         for (cause, count) in &self.counts {
-            blocks.extend(cause.map(|cause| format!("{} ({count})", heading(cause))));
+            blocks.extend(cause.map(|cause| format!("{} ({count})", cause.heading())));
 
             let items = Vec::from_iter(self.items.iter().filter(|item| item.cause == *cause));
             blocks.extend(items.iter().map(|item| parts(item, console).join("\n")));
