@@ -35,3 +35,20 @@ fn link_fills_only_the_subject_of_a_new_object() {
         assert_eq!(values[0] != values[1], is_filled, "{form}?{query}");
     }
 }
+
+#[test]
+fn link_to_a_field_opens_its_tab() {
+    let cluster = shared_cluster();
+    let client = Client::sign_in(&cluster, "viewer");
+    let current = Regex::new(r#"name="tab" value="([^"]*)"\s+checked"#).unwrap();
+    for (form, field, tab) in [
+        ("settings/cluster", "mail.operators", "General"),
+        ("settings/cluster", "audit.min_age", "Audit log"),
+        ("settings/cluster", "unknown", "General"),
+        ("storages/files", "reserve", "Advanced"),
+    ] {
+        let path = format!("/console/resources/{form}?field={field}");
+        let page = client.get(&path).assert_ok().text();
+        assert_eq!(&current.captures(&page).expect(&page)[1], tab, "{path}");
+    }
+}

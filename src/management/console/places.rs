@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use argosy_model::catalog::{Rights, Transfer, TransferDestination};
+use argosy_api::decode_field;
+use argosy_model::catalog::{As2Settings, Partner, Rights, StorageFolder, Transfer, TransferDestination};
 use tokio::sync::Mutex;
 
 use crate::html::{self, ValueExt};
@@ -11,28 +12,89 @@ use crate::navigation::partner_of;
 use crate::objects::list_local;
 use crate::prelude::*;
 
-/// Maximum number of objects of each kind that are read. The folders of others are named after their path.
-const MAX_OBJECTS: usize = 500;
+/// Number of objects in one request.
+const PAGE_SIZE: usize = 1_000;
+/// The kinds that own folders, with the maximum number of requests for each. The folders of further objects are named
+/// after their path. Accounts are large, and the folders of partners do not depend on them.
+const OWNERS: [(Kind, usize); 3] = [(Kind::Partner, 20), (Kind::Storage, 20), (Kind::Account, 2)];
 /// Maximum number of entries in the [`PlaceCache`].
 const MAX_CACHED: usize = 16;
+/// Maximum number of subfolders that a label names before it gives the whole location.
+const MAX_SUBFOLDERS: usize = 4;
 
-/// A home folder, or the root of a partner's storage.
-struct Place {
+/// A folder of a storage, or an AS2 partner.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Location {
     storage: String,
-    /// The path without a trailing slash.
-    folder: String,
-    label: String,
+    /// The components of the path.
+    folders: Vec<String>,
+}
+
+impl Location {
+    fn new(storage: &str, path: &str) -> Self {
+        let folders = path.split('/').filter(|folder| !folder.is_empty());
+        Self {
+            storage: storage.to_owned(),
+            folders: folders.map(str::to_owned).collect(),
+        }
+    }
+
+    /// Parses `STORAGE:/PATH`, or the label of an AS2 destination. A name can contain a colon, but no slash.
+    fn parse(text: &str) -> Self {
+        let (storage, path) = text.split_once('/').unwrap_or((text, ""));
+        Self::new(storage.strip_suffix(':').unwrap_or(storage), path)
+    }
+}
+
+impl std::fmt::Display for Location {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:/{}", self.storage, self.folders.join("/"))
+    }
+}
+
+/// What a location and everything below it is named after.
+enum Owner {
+    /// A folder of this company. The label also names the subfolder.
+    Partner(String),
+    /// A home folder, a partner's server or an AS2 partner, with its label.
+    Named(String),
 }
 
 /// The owners of folders, as far as the administrator may see them.
 #[derive(Default)]
 pub struct Places {
-    owned: Vec<Place>,
+    owners: BTreeMap<Location, Owner>,
+    /// The storages that have the folder of a partner or an account.
+    shared_storages: BTreeSet<String>,
+    /// The company of each partner.
+    partners: BTreeMap<String, String>,
     /// The company of each account that belongs to a partner.
     companies: BTreeMap<String, String>,
     disabled_partners: BTreeSet<String>,
     /// The storages of those partners.
     disabled_storages: BTreeSet<String>,
+}
+
+/// The labels of the places that a page shows together. Different places have different labels.
+pub struct Labels(BTreeMap<Location, String>);
+
+impl Labels {
+    /// Returns the label of one of the locations, which is untrusted text.
+    pub fn get(&self, location: &str) -> String {
+        let label = self.0.get(&Location::parse(location));
+        label.map_or(location, String::as_str).to_owned()
+    }
+}
+
+/// How much a label adds to the name of a place, to differ from another.
+#[derive(Clone, Copy)]
+enum Detail {
+    /// Up to this number of the subfolders that the name leaves out.
+    Subfolders(usize),
+    Storage,
+    Location,
+    /// The location without the name, which is unique whatever a company is called.
+    OnlyLocation,
 }
 
 struct CacheEntry {
@@ -53,10 +115,8 @@ impl PlaceCache {
                 return Ok(entry.places.clone());
             }
         }
-        let partners = read(ctx, Kind::Partner).await?;
-        let accounts = read(ctx, Kind::Account).await?;
-        let storages = read(ctx, Kind::Storage).await?;
-        let places = Arc::new(Places::new(&partners, &accounts, &storages));
+
+        let places = Arc::new(Places::read(ctx).await?);
         let mut entries = self.0.lock().await;
         entries.push_front(CacheEntry {
             revision,
@@ -68,11 +128,6 @@ impl PlaceCache {
     }
 }
 
-/// Reads objects from this node's state.
-async fn read(ctx: &Context, kind: Kind) -> Result<Vec<Object>> {
-    Ok(ctx.call(list_local(kind, first(MAX_OBJECTS))).await?.objects)
-}
-
 impl Places {
     /// Reads the partners, accounts and storages, once for each revision. A failure only makes labels less specific.
     pub async fn load(ctx: &Context) -> Arc<Self> {
@@ -80,55 +135,107 @@ impl Places {
         cache.load(ctx).await.unwrap_or_default()
     }
 
-    fn new(partners: &[Object], accounts: &[Object], storages: &[Object]) -> Self {
-        let company_of = |object: &Object| {
-            let name = partner_of(object)?;
-            let partner = partners.iter().find(|partner| partner.name.as_str() == name);
-            let company = partner.map(|partner| partner.spec.text("company")).unwrap_or_default();
-            Some(if company.is_empty() {
-                html::capitalize(name)
-            } else {
-                company
-            })
-        };
-
+    /// Reads the owners from this node's state.
+    async fn read(ctx: &Context) -> Result<Self> {
         let mut places = Self::default();
-        for partner in partners {
-            if partner.spec["enabled"].as_bool() == Some(false) {
-                places.disabled_partners.insert(partner.name.to_string());
+        for (kind, max_requests) in OWNERS {
+            let mut paging = first(PAGE_SIZE);
+            for _ in 0..max_requests {
+                let page = ctx.call(list_local(kind, paging.clone())).await?;
+                for object in &page.objects {
+                    places.add(object);
+                }
+
+                if page.next.is_none() {
+                    break;
+                }
+                paging.after = page.next;
             }
         }
-
-        for account in accounts {
-            if let Some(company) = company_of(account) {
-                places.companies.insert(account.name.to_string(), company);
-            }
-            let label = places.account(account.name.as_str());
-            places.add(
-                &account.spec.text("home.storage"),
-                &account.spec.text("home.folder"),
-                label,
-            );
-        }
-
-        for storage in storages {
-            if partner_of(storage).is_some_and(|name| places.disabled_partners.contains(name)) {
-                places.disabled_storages.insert(storage.name.to_string());
-            }
-            if let Some(company) = company_of(storage) {
-                places.add(storage.name.as_str(), "/", company);
-            }
-        }
-
-        places
+        Ok(places)
     }
 
-    fn add(&mut self, storage: &str, folder: &str, label: String) {
-        self.owned.push(Place {
-            storage: storage.to_owned(),
-            folder: folder.trim_end_matches('/').to_owned(),
-            label,
-        });
+    /// Records what `object` owns. Its partner must have been added.
+    fn add(&mut self, object: &Object) {
+        match object.kind {
+            Kind::Partner => self.add_partner(object),
+            Kind::Storage => self.add_storage(object),
+            _ => self.add_account(object),
+        }
+    }
+
+    fn add_partner(&mut self, partner: &Object) {
+        let mut company = partner.spec.text("company");
+        if company.is_empty() {
+            company = html::capitalize(&partner.name);
+        }
+
+        if partner.spec["enabled"].as_bool() == Some(false) {
+            self.disabled_partners.insert(partner.name.to_string());
+        }
+        if partner.spec["as2"].is_object() {
+            let location = Location::new(As2Settings::storage_name(&partner.name).as_str(), "/");
+            self.owners.insert(location, Owner::Named(format!("{company} (AS2)")));
+        }
+
+        let folders: Vec<StorageFolder> = decode_field!(partner.spec, Partner, folders).unwrap_or_default();
+        for folder in folders {
+            let location = Location::new(folder.storage.as_str(), &folder.path.to_string());
+            self.add_folder(location, Owner::Partner(company.clone()));
+        }
+        self.partners.insert(partner.name.to_string(), company);
+    }
+
+    fn add_storage(&mut self, storage: &Object) {
+        if partner_of(storage).is_some_and(|name| self.disabled_partners.contains(name)) {
+            self.disabled_storages.insert(storage.name.to_string());
+        }
+        if let Some(company) = self.company_of(storage) {
+            let location = Location::new(storage.name.as_str(), "/");
+            self.owners
+                .insert(location, Owner::Named(format!("{company}'s server")));
+        }
+    }
+
+    fn add_account(&mut self, account: &Object) {
+        let home = Location::new(&account.spec.text("home.storage"), &account.spec.text("home.folder"));
+        let Some(company) = self.company_of(account) else {
+            self.add_folder(home, Owner::Named(account.name.to_string()));
+            return;
+        };
+
+        // Within a recorded folder, the home would hide the difference between `inbox` and `encrypted/inbox`.
+        if !matches!(self.owner_of(&home), Some((Owner::Partner(_), _))) {
+            self.add_folder(home, Owner::Partner(company.clone()));
+        }
+        self.companies.insert(account.name.to_string(), company);
+    }
+
+    fn add_folder(&mut self, location: Location, owner: Owner) {
+        // An account can lack a home.
+        if location.storage.is_empty() {
+            return;
+        }
+
+        self.shared_storages.insert(location.storage.clone());
+        self.owners.entry(location).or_insert(owner);
+    }
+
+    fn company_of(&self, object: &Object) -> Option<String> {
+        let name = partner_of(object)?;
+        let company = self.partners.get(name).cloned();
+        Some(company.unwrap_or_else(|| html::capitalize(name)))
+    }
+
+    /// Returns the closest owner of `location`, and the depth of the owner's folder.
+    fn owner_of(&self, location: &Location) -> Option<(&Owner, usize)> {
+        let mut parent = location.clone();
+        loop {
+            if let Some(owner) = self.owners.get(&parent) {
+                return Some((owner, parent.folders.len()));
+            }
+            parent.folders.pop()?;
+        }
     }
 
     /// Returns whether a disabled partner keeps `transfer` from delivering to `destination`.
@@ -151,27 +258,64 @@ impl Places {
         self.companies.get(name).map_or(name, String::as_str).to_owned()
     }
 
-    /// Names a path after its partner or account, or else after its storage. A storage with home folders has many
-    /// purposes, so there the top folder gives the name. The result is untrusted text.
-    pub fn label(&self, storage: &str, path: &str) -> String {
-        let on_storage: Vec<&Place> = self.owned.iter().filter(|place| place.storage == storage).collect();
-        let owners = on_storage.iter().filter(|place| {
-            path.strip_prefix(place.folder.as_str())
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        });
-        if let Some(owner) = owners.max_by_key(|place| place.folder.len()) {
-            return owner.label.clone();
+    /// Labels the `locations` that a page shows, each of which is `STORAGE:/PATH` or the label of a destination.
+    pub fn labels(&self, locations: impl IntoIterator<Item = String>) -> Labels {
+        let mut labels = BTreeMap::new();
+        for text in locations {
+            let location = Location::parse(&text);
+            let (name, _) = self.name(&location);
+            labels.insert(location, name);
         }
-        match path.split('/').find(|part| !part.is_empty()) {
-            Some(folder) if !on_storage.is_empty() => html::label(folder),
-            _ => html::label(storage),
+
+        let subfolders = (1..=MAX_SUBFOLDERS).map(Detail::Subfolders);
+        for detail in subfolders.chain([Detail::Storage, Detail::Location, Detail::OnlyLocation]) {
+            let mut counts = BTreeMap::<String, usize>::new();
+            for label in labels.values() {
+                *counts.entry(label.clone()).or_default() += 1;
+            }
+
+            for (location, label) in &mut labels {
+                if counts.get(label.as_str()).is_some_and(|count| *count > 1) {
+                    *label = self.detailed_label(location, detail);
+                }
+            }
+        }
+        Labels(labels)
+    }
+
+    fn detailed_label(&self, location: &Location, detail: Detail) -> String {
+        let (name, depth) = self.name(location);
+        let addition = match detail {
+            Detail::Subfolders(count) => {
+                let subfolders = location.folders.iter().skip(depth).take(count);
+                Vec::from_iter(subfolders.map(String::as_str)).join("/")
+            }
+            Detail::Storage => location.storage.clone(),
+            Detail::Location => location.to_string(),
+            Detail::OnlyLocation => return location.to_string(),
+        };
+
+        if addition.is_empty() {
+            name
+        } else {
+            format!("{name} ({addition})")
         }
     }
 
-    /// Like [`label`](Self::label), for `STORAGE:PATH`. An AS2 destination is `PARTNER` or `PARTNER/NAME`.
-    pub fn location(&self, location: &str) -> String {
-        let (storage, path) = location.split_once([':', '/']).unwrap_or((location, ""));
-        self.label(storage, path)
+    /// Names a location after its partner or account, or else after its storage. A storage with home folders has many
+    /// purposes, so there the top folder gives the name. Also returns the number of folders that the name stands for.
+    fn name(&self, location: &Location) -> (String, usize) {
+        match self.owner_of(location) {
+            Some((Owner::Named(label), depth)) => (label.clone(), depth),
+            Some((Owner::Partner(company), depth)) => match location.folders.get(depth) {
+                Some(folder) => (format!("{company} {folder}"), depth + 1),
+                None => (company.clone(), depth),
+            },
+            None => match location.folders.first() {
+                Some(folder) if self.shared_storages.contains(&location.storage) => (html::label(folder), 1),
+                _ => (html::label(&location.storage), 0),
+            },
+        }
     }
 }
 
@@ -201,19 +345,77 @@ mod tests {
     }
 
     #[test]
-    fn names_a_folder_after_its_closest_owner() {
+    fn reads_beyond_the_first_page() {
+        let api = Router::new().fallback(async |uri: http::Uri| {
+            let query = Fields::parse(uri.query().unwrap_or_default());
+            let mut page = json!({ "revision": 1, "objects": [] });
+            if uri.path().ends_with("/partners") && query.has("after") {
+                page["objects"] = json!([partner("zeta", "Zeta")]);
+            } else if uri.path().ends_with("/partners") {
+                page["next"] = json!("acme");
+            }
+            page.to_string()
+        });
+        let ctx = Context::new(api, &http::Request::new(()).into_parts().0);
+
+        let places = Places::load(&ctx).now_or_never().unwrap();
+        let location = "files:/partners/zeta/inbox";
+        assert_eq!(places.labels([location.to_owned()]).get(location), "Zeta inbox");
+    }
+
+    fn object(kind: &str, name: &str, spec: Value) -> Object {
+        serde_json::from_value(json!({ "kind": kind, "name": name, "revision": 1, "spec": spec })).unwrap()
+    }
+
+    fn partner(name: &str, company: &str) -> Object {
+        let folders = json!([{ "storage": "files", "path": format!("/partners/{name}") }]);
+        object(
+            "partner",
+            name,
+            json!({ "company": company, "folders": folders, "as2": {} }),
+        )
+    }
+
+    fn account(name: &str, partner: Option<&str>, folder: &str) -> Object {
+        let home = json!({ "storage": "files", "folder": folder });
+        object("account", name, json!({ "partner": partner, "home": home }))
+    }
+
+    /// The locations that are shown together, with their labels.
+    #[rustfmt::skip]
+    const PAGES: &[&[(&str, &str)]] = &[
+        &[("files:/partners/bank/outbox", "First Bank outbox"), ("bank:/in", "First Bank's server")],
+        &[("files:/partners/bank", "First Bank"), ("as2:bank/{name}", "First Bank (AS2)")],
+        &[("files:/partners/bank/inbox", "First Bank inbox"), ("files:/partners/bank/encrypted/inbox", "First Bank encrypted")],
+        &[("files:/home/acme/in", "Acme in"), ("files:/home/acme2", "staff"), ("archive:/2030", "Archive")],
+        &[("files:/erp/acme", "ERP"), ("files:/erp/acme/", "ERP")],
+        &[("files:/erp/acme/in", "ERP (acme)"), ("files:/erp/globex/in", "ERP (globex)"), ("files:/erp", "ERP")],
+        &[("files:/erp/eu/in", "ERP (eu/in)"), ("files:/erp/eu/out", "ERP (eu/out)"), ("files:/erp/us/in", "ERP (us)")],
+        &[("files:/erp", "ERP (files)"), ("erp:/", "ERP (erp)")],
+        &[("files:/erp", "ERP (files:/erp)"), ("files:/ERP", "ERP (files:/ERP)")],
+        &[("bank:/in", "First Bank's server (in)"), ("bank:/out", "First Bank's server (out)")],
+        &[("files:/partners/bank/in", "First Bank in (files:/partners/bank/in)"), ("files:/partners/twin/in", "First Bank in (files:/partners/twin/in)")],
+    ];
+
+    #[test]
+    fn different_places_have_different_labels() {
         let mut places = Places::default();
-        places.add("files", "/home", "staff".to_owned());
-        places.add("files", "/home/acme", "Acme".to_owned());
-        places.add("remote", "/", "First Bank".to_owned());
-        for (location, expected) in [
-            ("files:/home/acme/in", "Acme"),
-            ("files:/home/acme2", "staff"),
-            ("files:/erp/acme", "ERP"),
-            ("remote:/in", "First Bank"),
-            ("archive:/2030", "Archive"),
+        for owner in [
+            partner("bank", "First Bank"),
+            partner("twin", "First Bank"),
+            object("storage", "bank", json!({ "partner": "bank" })),
+            account("bank", Some("bank"), "/partners/bank/encrypted"),
+            account("staff", None, "/home"),
+            account("acme", Some("acme"), "/home/acme"),
         ] {
-            assert_eq!(places.location(location), expected);
+            places.add(&owner);
+        }
+
+        for page in PAGES {
+            let labels = places.labels(page.iter().map(|(location, _)| (*location).to_owned()));
+            for (location, expected) in *page {
+                assert_eq!(labels.get(location), *expected, "{location} in {page:?}");
+            }
         }
     }
 }

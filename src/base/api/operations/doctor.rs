@@ -1,7 +1,11 @@
 //! The checks of whether a cluster is fit for production.
 
+use argosy_model::catalog::Kind;
+use argosy_model::ids::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::Open;
 
 operations! {
     /// Check the nodes, storages and settings of the whole cluster, even without a quorum.
@@ -30,6 +34,20 @@ pub struct DoctorFinding {
     pub summary: String,
     /// What to do about it.
     pub fix: String,
+    /// Where it is fixed. It is missing if the finding is only about nodes or their machines.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<DoctorSubject>,
+}
+
+/// The part of the configuration that a finding is about.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DoctorSubject {
+    /// The kind of the object.
+    pub kind: Open<Kind>,
+    /// The name of the object; null if one is to be created.
+    pub name: Option<Name>,
+    /// The dotted path of the field in its spec, such as `ssh.policy`; null if it is about the whole object.
+    pub field: Option<String>,
 }
 
 /// The severity of a finding.

@@ -14,10 +14,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use argosy_api::doctor::{CheckResult, CheckState, DoctorFinding, DoctorReport, DoctorSeverity};
+use argosy_api::doctor::{CheckResult, CheckState, DoctorFinding, DoctorReport, DoctorSeverity, DoctorSubject};
 use argosy_api::status::{NodeReport, Status};
-use argosy_model::catalog::{Network, View};
+use argosy_model::catalog::{Kind, Network, SETTINGS_NAME, View};
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 
 use self::measurements::Measurements;
 use crate::limits::MAX_WARNINGS;
@@ -97,23 +98,56 @@ struct Findings {
     is_incomplete: bool,
 }
 
+/// The finding that was added last, so that a check can say where it is fixed.
+struct NewFinding<'a>(&'a mut DoctorFinding);
+
+impl NewFinding<'_> {
+    fn set_subject(self, kind: Kind, name: Option<&str>, field: Option<&str>) {
+        self.0.subject = Some(DoctorSubject {
+            kind: kind.into(),
+            name: name.and_then(|name| Name::parse(name).ok()),
+            field: field.map(str::to_owned),
+        });
+    }
+
+    fn about(self, kind: Kind, name: &str) {
+        self.set_subject(kind, Some(name), None);
+    }
+
+    fn about_field(self, kind: Kind, name: &str, field: &str) {
+        self.set_subject(kind, Some(name), Some(field));
+    }
+
+    fn about_setting(self, field: &str) {
+        self.about_field(Kind::Settings, SETTINGS_NAME, field);
+    }
+
+    /// Says that an object of `kind` is to be created.
+    fn about_missing(self, kind: Kind) {
+        self.set_subject(kind, None, None);
+    }
+}
+
 impl Findings {
-    fn add(&mut self, severity: DoctorSeverity, node: Option<&str>, summary: &str, fix: &str) {
+    fn add(&mut self, severity: DoctorSeverity, node: Option<&str>, summary: &str, fix: &str) -> NewFinding<'_> {
+        let index = self.list.len();
         self.list.push(DoctorFinding {
             check: self.check.to_owned(),
             severity,
             node: node.map(str::to_owned),
             summary: summary.to_owned(),
             fix: fix.to_owned(),
+            subject: None,
         });
+        NewFinding(&mut self.list[index])
     }
 
-    fn error(&mut self, node: Option<&str>, summary: &str, fix: &str) {
-        self.add(DoctorSeverity::Error, node, summary, fix);
+    fn error(&mut self, node: Option<&str>, summary: &str, fix: &str) -> NewFinding<'_> {
+        self.add(DoctorSeverity::Error, node, summary, fix)
     }
 
-    fn warn(&mut self, node: Option<&str>, summary: &str, fix: &str) {
-        self.add(DoctorSeverity::Warning, node, summary, fix);
+    fn warn(&mut self, node: Option<&str>, summary: &str, fix: &str) -> NewFinding<'_> {
+        self.add(DoctorSeverity::Warning, node, summary, fix)
     }
 
     fn state(&self) -> CheckState {
@@ -132,12 +166,13 @@ impl Findings {
         if self.list.len() > MAX_WARNINGS {
             let rest = self.list.split_off(MAX_WARNINGS);
             let summary = format!("this check has found {} more", rest.len());
-            self.add(
+            let added = self.add(
                 rest[0].severity,
                 None,
                 &summary,
                 "fix the listed findings to see the others",
             );
+            added.0.subject.clone_from(&rest[0].subject);
         }
     }
 }

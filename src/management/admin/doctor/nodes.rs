@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use argosy_api::status::GatewayState;
+use argosy_model::catalog::Kind;
 use argosy_model::health::DiskSpace;
 use argosy_util::text::{format_size, plural};
 
@@ -167,11 +168,13 @@ pub(super) fn versions(facts: &Facts, found: &mut Findings) {
         if let Some(version) = &gateway.version
             && version != own
         {
-            found.warn(
-                None,
-                &format!("gateway {} runs {version}, {comparison}", gateway.name),
-                fix,
-            );
+            found
+                .warn(
+                    None,
+                    &format!("gateway {} runs {version}, {comparison}", gateway.name),
+                    fix,
+                )
+                .about(Kind::Gateway, gateway.name.as_str());
         }
     }
 }
@@ -188,9 +191,9 @@ pub(super) fn disk_space(facts: &Facts, found: &mut Findings) {
         if total == 0 {
             found.is_incomplete = true;
         } else if free < MIN_FREE_BYTES {
-            found.error(Some(name), &summary, fix);
+            found.error(Some(name), &summary, fix).about_setting("audit.max_size");
         } else if free < AMPLE_FREE_BYTES.min(total / 10) {
-            found.warn(Some(name), &summary, fix);
+            found.warn(Some(name), &summary, fix).about_setting("audit.max_size");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use argosy_model::catalog::{Network, Object, PassiveAddress, Service, SshPolicy};
+use argosy_model::catalog::{Kind, Network, Object, PassiveAddress, Service, SshPolicy};
 use argosy_model::x509::CertificateMetadata;
 
 use super::measurements::passive_address;
@@ -34,7 +34,9 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
             let summary = format!("service `{name}` accepts passwords or files without TLS");
             let fix =
                 format!("require TLS, or limit it with `argosy service set {name} --allowed-network PRIVATE_NETWORK`");
-            found.warn(None, &summary, &fix);
+            found
+                .warn(None, &summary, &fix)
+                .about_field(Kind::Service, name.as_str(), "allowed_networks");
         }
 
         let ssh = &spec.ssh;
@@ -45,21 +47,33 @@ pub(super) fn services(facts: &Facts, found: &mut Findings) {
             let fix = format!(
                 "run `argosy service set {name} --ssh-policy standard --legacy-dsa false`, and list no such algorithm"
             );
-            found.warn(
-                None,
-                &format!("service `{name}` accepts SSH algorithms with SHA-1 or CBC"),
-                &fix,
-            );
+            found
+                .warn(
+                    None,
+                    &format!("service `{name}` accepts SSH algorithms with SHA-1 or CBC"),
+                    &fix,
+                )
+                .about_field(Kind::Service, name.as_str(), "ssh.policy");
         }
 
         let flags = [
-            ("--publish-unclosed-uploads", ssh.publish_unclosed_uploads),
-            ("--allow-missing-close-notify", spec.ftp.allow_missing_close_notify),
+            (
+                "--publish-unclosed-uploads",
+                "ssh.publish_unclosed_uploads",
+                ssh.publish_unclosed_uploads,
+            ),
+            (
+                "--allow-missing-close-notify",
+                "ftp.allow_missing_close_notify",
+                spec.ftp.allow_missing_close_notify,
+            ),
         ];
-        for (flag, is_set) in flags {
+        for (flag, field, is_set) in flags {
             if is_set {
                 let summary = format!("service `{name}` can publish truncated uploads");
-                found.warn(None, &summary, &format!("run `argosy service set {name} {flag} false`"));
+                found
+                    .warn(None, &summary, &format!("run `argosy service set {name} {flag} false`"))
+                    .about_field(Kind::Service, name.as_str(), field);
             }
         }
     }
@@ -83,11 +97,13 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
             && !leaves.is_empty()
             && !leaves.iter().any(|leaf| names_host(leaf, host))
         {
-            found.warn(
-                None,
-                &format!("no certificate of service `{name}` names the public host {host}"),
-                replace,
-            );
+            found
+                .warn(
+                    None,
+                    &format!("no certificate of service `{name}` names the public host {host}"),
+                    replace,
+                )
+                .about_field(Kind::Service, name.as_str(), "tls.certificates");
         }
     }
 
@@ -96,26 +112,32 @@ pub(super) fn certificates(facts: &Facts, found: &mut Findings) {
             continue;
         };
         let Some(leaf) = certificate.spec.metadata() else {
-            found.error(
-                None,
-                &format!("certificate `{name}` is in use, but has not been issued"),
-                replace,
-            );
+            found
+                .error(
+                    None,
+                    &format!("certificate `{name}` is in use, but has not been issued"),
+                    replace,
+                )
+                .about(Kind::Certificate, name.as_str());
             continue;
         };
 
         if certificate.spec.not_after().is_some_and(|end| end < facts.now) {
-            found.error(
-                None,
-                &format!("certificate `{name}` is in use, but has expired"),
-                replace,
-            );
+            found
+                .error(
+                    None,
+                    &format!("certificate `{name}` is in use, but has expired"),
+                    replace,
+                )
+                .about(Kind::Certificate, name.as_str());
         } else if leaf.is_self_issued() {
-            found.warn(
-                None,
-                &format!("certificate `{name}` is self-signed, so clients do not trust it"),
-                replace,
-            );
+            found
+                .warn(
+                    None,
+                    &format!("certificate `{name}` is self-signed, so clients do not trust it"),
+                    replace,
+                )
+                .about(Kind::Certificate, name.as_str());
         }
     }
 
@@ -167,7 +189,11 @@ fn check_announced(facts: &Facts, found: &mut Findings, service: &Object<Service
                 let resolved = measured.resolved.get(host).copied();
                 if resolved.is_none() {
                     let summary = format!("the passive address {host} of service `{name}` cannot be resolved to IPv4");
-                    found.error(Some(node), &summary, fix);
+                    found.error(Some(node), &summary, fix).about_field(
+                        Kind::Service,
+                        name.as_str(),
+                        "ftp.passive_address",
+                    );
                 }
                 resolved
             }
@@ -183,7 +209,9 @@ fn check_announced(facts: &Facts, found: &mut Findings, service: &Object<Service
         {
             let summary =
                 format!("service `{name}` announces the private address {address} to clients on the Internet");
-            found.warn(Some(node), &summary, fix);
+            found
+                .warn(Some(node), &summary, fix)
+                .about_field(Kind::Service, name.as_str(), "ftp.passive_address");
         }
     }
 }
@@ -207,7 +235,9 @@ fn check_distinct(facts: &Facts, found: &mut Findings, service: &Object<Service>
                 "run `argosy service override {name} {node} --passive-ports FIRST-LAST`, and forward that range to the \
                  node; see docs/how-to/load-balancer.md"
             );
-            found.error(Some(node), &summary, &fix);
+            found
+                .error(Some(node), &summary, &fix)
+                .about_field(Kind::Service, name.as_str(), "nodes");
         }
     }
 }

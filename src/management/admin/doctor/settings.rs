@@ -1,6 +1,7 @@
 //! The checks of backups, the cluster's settings, routes, administrators and mail.
 
-use argosy_model::catalog::{PasswordRules, ProviderSource, TotpOwner};
+use argosy_api::Open;
+use argosy_model::catalog::{Kind, PasswordRules, ProviderSource, TotpOwner};
 use argosy_model::units::TimeSpan;
 
 use super::measurements::MailTest;
@@ -20,12 +21,16 @@ pub(super) fn backups(facts: &Facts, found: &mut Findings) {
         None => {
             let fix = "run `argosy backup schedule create daily --storage STORAGE --backup-passphrase-file FILE`; \
                        see docs/operations/backup.md";
-            found.error(None, "no backup of the configuration and the keys is scheduled", fix);
+            found
+                .error(None, "no backup of the configuration and the keys is scheduled", fix)
+                .about_missing(Kind::BackupSchedule);
         }
         Some(schedule) if schedule.spec.interval.0 > MAX_BACKUP_INTERVAL.0 => {
             let summary = format!("the newest backup can be {} old", schedule.spec.interval);
             let fix = format!("run `argosy backup schedule set {} --interval 1d`", schedule.name);
-            found.warn(None, &summary, &fix);
+            found
+                .warn(None, &summary, &fix)
+                .about_field(Kind::BackupSchedule, schedule.name.as_str(), "interval");
         }
         Some(_) => {}
     }
@@ -35,10 +40,14 @@ pub(super) fn backups(facts: &Facts, found: &mut Findings) {
 
 pub(super) fn settings(facts: &Facts, found: &mut Findings) {
     let settings = facts.view.settings();
-    let mut warn = |summary: &str, flag: &str| found.warn(None, summary, &format!("run `argosy settings set {flag}`"));
+    let mut warn = |field: &str, summary: &str, flag: &str| {
+        let fix = format!("run `argosy settings set {flag}`");
+        found.warn(None, summary, &fix).about_setting(field);
+    };
 
     if settings.public_host.is_none() {
         warn(
+            "public_host",
             "there is no public host for links and connection details",
             "--public-host HOST",
         );
@@ -47,11 +56,16 @@ pub(super) fn settings(facts: &Facts, found: &mut Findings) {
     let length = PasswordRules::default().min_length;
     if settings.passwords.min_length < length {
         let summary = format!("passwords may be shorter than {length} characters");
-        warn(&summary, &format!("--password-min-length {length}"));
+        warn(
+            "passwords.min_length",
+            &summary,
+            &format!("--password-min-length {length}"),
+        );
     }
 
     if settings.throttle.max_failures_per_address == 0 {
         warn(
+            "throttle.max_failures_per_address",
             "an address that guesses passwords is never banned",
             "--max-failures-per-address 20",
         );
@@ -63,11 +77,16 @@ pub(super) fn settings(facts: &Facts, found: &mut Findings) {
         .iter()
         .any(|network| network.0.prefix_len() == 0)
     {
-        warn("every address is exempt from bans", "--exempt-network TRUSTED_NETWORK");
+        warn(
+            "throttle.exempt_networks",
+            "every address is exempt from bans",
+            "--exempt-network TRUSTED_NETWORK",
+        );
     }
 
     if settings.audit.min_age.0.is_zero() {
         warn(
+            "audit.min_age",
             "a flood of events can displace recent ones from the audit log",
             "--audit-min-age 7d",
         );
@@ -77,7 +96,10 @@ pub(super) fn settings(facts: &Facts, found: &mut Findings) {
 pub(super) fn routes(facts: &Facts, found: &mut Findings) {
     for finding in argosy_review::lasting_faults(&facts.view.clone().into()) {
         let fix = "change one of these objects; `--dry-run` shows what remains";
-        found.warn(None, finding.text.trim_end_matches('.'), fix);
+        let added = found.warn(None, finding.text.trim_end_matches('.'), fix);
+        if let Some(key) = finding.objects.first().and_then(Open::known) {
+            added.about(key.kind, key.name.as_str());
+        }
     }
 }
 
@@ -94,14 +116,16 @@ pub(super) fn second_factors(facts: &Facts, found: &mut Findings) {
         let spec = &administrator.spec;
         if spec.enabled && spec.password.is_some() && owner.enrollment(view, None).is_none() {
             let summary = format!("administrator `{name}` has a password and no second factor");
-            found.warn(
-                None,
-                &summary,
-                &format!(
-                    "have them add one in their profile in the console, or with \
+            found
+                .warn(
+                    None,
+                    &summary,
+                    &format!(
+                        "have them add one in their profile in the console, or with \
                      `argosy administrator totp enroll {name}`"
-                ),
-            );
+                    ),
+                )
+                .about(Kind::Administrator, name.as_str());
         }
     }
 
@@ -115,11 +139,13 @@ pub(super) fn second_factors(facts: &Facts, found: &mut Findings) {
         // With single sign-on, the provider asks for the second factor.
         if spec.enabled && has_administrators && !matches!(spec.source, ProviderSource::Oidc(_)) {
             let summary = format!("the administrators of identity provider `{name}` need no second factor");
-            found.warn(
-                None,
-                &summary,
-                "run `argosy settings set --mfa-required-for-administrators true`",
-            );
+            found
+                .warn(
+                    None,
+                    &summary,
+                    "run `argosy settings set --mfa-required-for-administrators true`",
+                )
+                .about_setting("mfa.required_for_administrators");
         }
     }
 }
@@ -127,15 +153,19 @@ pub(super) fn second_factors(facts: &Facts, found: &mut Findings) {
 pub(super) fn mail(facts: &Facts, found: &mut Findings) {
     if facts.view.settings().mail.operators.is_empty() {
         let summary = "no operator is notified of failed files and expiring credentials";
-        found.warn(None, summary, "run `argosy settings set --operator ADDRESS`");
+        found
+            .warn(None, summary, "run `argosy settings set --operator ADDRESS`")
+            .about_setting("mail.operators");
     }
 
     let Some(server) = facts.view.mail_server() else {
-        found.warn(
-            None,
-            "there is no mail server",
-            "run `argosy settings smtp-server create mail --host HOST --from ADDRESS`",
-        );
+        found
+            .warn(
+                None,
+                "there is no mail server",
+                "run `argosy settings smtp-server create mail --host HOST --from ADDRESS`",
+            )
+            .about_missing(Kind::SmtpServer);
         return;
     };
 
@@ -145,11 +175,13 @@ pub(super) fn mail(facts: &Facts, found: &mut Findings) {
             Some(MailTest::Failed(reason)) => {
                 let fix =
                     format!("correct the server or the firewall, and run `argosy settings smtp-server test {server}`");
-                found.error(
-                    Some(node),
-                    &format!("mail server `{server}` cannot be used: {reason}"),
-                    &fix,
-                );
+                found
+                    .error(
+                        Some(node),
+                        &format!("mail server `{server}` cannot be used: {reason}"),
+                        &fix,
+                    )
+                    .about(Kind::SmtpServer, server.as_str());
             }
             None => found.is_incomplete = true,
         }

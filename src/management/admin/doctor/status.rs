@@ -3,8 +3,9 @@
 use argosy_api::doctor::DoctorSeverity;
 use argosy_api::status::{Finding, Severity, StorageStatus};
 use argosy_model::catalog::{BackupSchedule, Kind, View};
+use argosy_model::ids::Name;
 
-use super::{Facts, Findings};
+use super::{Facts, Findings, NewFinding};
 
 /// The check to which a finding of the status belongs.
 #[derive(Clone, Copy, PartialEq)]
@@ -42,6 +43,23 @@ fn topic_of_files(view: &View, finding: &Finding) -> Option<Topic> {
     (files.backup?.since == since).then_some(Topic::FileBackups)
 }
 
+/// Records the object that a `subject` of the form `KIND/NAME` or `job/KIND/NAME` names, if that exists.
+fn name_object(view: &View, finding: NewFinding<'_>, subject: &str) {
+    let object = subject.strip_prefix("job/").unwrap_or(subject);
+    let (kind, name) = object.split_once('/').unwrap_or_default();
+    let kind = if kind == BackupSchedule::JOB_KIND {
+        Some(Kind::BackupSchedule)
+    } else {
+        Kind::parse(kind)
+    };
+
+    if let Some(kind) = kind
+        && Name::parse(name).is_ok_and(|name| view.contains(kind, &name))
+    {
+        finding.about(kind, name);
+    }
+}
+
 /// Returns whether the probe of a storage has found a fault.
 pub(super) fn has_fault(storage: &StorageStatus) -> bool {
     !matches!(storage.state.as_str(), "healthy" | "disabled" | "pending" | "unknown")
@@ -57,7 +75,8 @@ pub(super) fn adopt(facts: &Facts, found: &mut Findings, topic: Topic, fix: &str
                 .strip_prefix("storage/")
                 .and_then(|name| node.storages.get(name));
             if topic_of(subject) == topic && !probe.is_some_and(has_fault) {
-                found.error(Some(&node.member.name), &failure.to_string(), fix);
+                let added = found.error(Some(&node.member.name), &failure.to_string(), fix);
+                name_object(&facts.view, added, subject);
             }
         }
     }
@@ -77,7 +96,8 @@ pub(super) fn adopt(facts: &Facts, found: &mut Findings, topic: Topic, fix: &str
             Severity::Warning if !matches!(topic, Topic::Backups | Topic::FileBackups) => DoctorSeverity::Warning,
             _ => DoctorSeverity::Error,
         };
-        found.add(severity, node, &finding.message, fix);
+        let added = found.add(severity, node, &finding.message, fix);
+        name_object(&facts.view, added, subject);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use argosy_model::catalog::{Durability, Object, Storage, StorageBackend};
+use argosy_model::catalog::{Durability, Kind, Object, Storage, StorageBackend};
 use argosy_util::text::format_size;
 
 use super::measurements::is_measured;
@@ -40,9 +40,13 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
                 .get(name)
                 .is_some_and(|storage| storage.spec.required);
             if probe.remote && !is_required {
-                found.warn(Some(&node.member.name), &summary, &fix);
+                found
+                    .warn(Some(&node.member.name), &summary, &fix)
+                    .about(Kind::Storage, name.as_str());
             } else {
-                found.error(Some(&node.member.name), &summary, &fix);
+                found
+                    .error(Some(&node.member.name), &summary, &fix)
+                    .about(Kind::Storage, name.as_str());
             }
         }
     }
@@ -52,7 +56,9 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
             let name = &storage.name;
             let summary = format!("storage `{name}` allows SSH algorithms with SHA-1 or CBC");
             let fix = format!("once its server is upgraded, run `argosy storage set {name} --legacy-algorithms false`");
-            found.warn(None, &summary, &fix);
+            found
+                .warn(None, &summary, &fix)
+                .about_field(Kind::Storage, name.as_str(), "legacy_algorithms");
         }
     }
 
@@ -65,11 +71,13 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
         {
             let name = &storage.name;
             let summary = format!("storage `{name}` can lose acknowledged uploads in a power failure");
-            found.warn(
-                None,
-                &summary,
-                &format!("run `argosy storage set {name} --durability strict`"),
-            );
+            found
+                .warn(
+                    None,
+                    &summary,
+                    &format!("run `argosy storage set {name} --durability strict`"),
+                )
+                .about_field(Kind::Storage, name.as_str(), "durability");
         }
     }
 
@@ -81,11 +89,13 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
                     "object stores may use {}, which exceeds the machine's memory",
                     format_size(buffers)
                 );
-                found.warn(
-                    Some(name),
-                    &summary,
-                    "add memory, or run `argosy settings set --object-store-memory SIZE`",
-                );
+                found
+                    .warn(
+                        Some(name),
+                        &summary,
+                        "add memory, or run `argosy settings set --object-store-memory SIZE`",
+                    )
+                    .about_setting("object_store_memory");
             }
         }
     }
@@ -122,11 +132,13 @@ pub(super) fn file_backups(facts: &Facts, found: &mut Findings) {
                 "set `argosy_file_backup_repository` and run the install playbook, or end your own backup with \
                  `argosy storage record-backup {name} --interval 1d`; see docs/operations/backup.md"
             );
-            found.warn(
-                None,
-                &format!("storage `{name}` has no known backup of its files"),
-                &fix,
-            );
+            found
+                .warn(
+                    None,
+                    &format!("storage `{name}` has no known backup of its files"),
+                    &fix,
+                )
+                .about(Kind::Storage, name.as_str());
         }
     }
 
@@ -148,11 +160,13 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
 
         if reserve == 0 {
             let summary = format!("storage `{name}` has no reserve, so uploads can fill its disk");
-            found.warn(
-                None,
-                &summary,
-                &format!("run `argosy storage set {name} --reserve 1GiB`"),
-            );
+            found
+                .warn(
+                    None,
+                    &summary,
+                    &format!("run `argosy storage set {name} --reserve 1GiB`"),
+                )
+                .about_field(Kind::Storage, name.as_str(), "reserve");
             continue;
         }
 
@@ -172,11 +186,13 @@ pub(super) fn space(facts: &Facts, found: &mut Findings) {
                 format_size(free),
                 format_size(reserve)
             );
-            found.warn(
-                None,
-                &summary,
-                "add space, or delete old files; see docs/how-to/retention.md",
-            );
+            found
+                .warn(
+                    None,
+                    &summary,
+                    "add space, or delete old files; see docs/how-to/retention.md",
+                )
+                .about(Kind::Storage, name.as_str());
         }
     }
 }
@@ -193,11 +209,13 @@ pub(super) fn latency(facts: &Facts, found: &mut Findings) {
                     "writing a small file to storage `{name}` takes at least {} ms",
                     time.as_millis()
                 );
-                found.warn(
-                    Some(node),
-                    &summary,
-                    "check the load and the disks of the storage, and the network to it",
-                );
+                found
+                    .warn(
+                        Some(node),
+                        &summary,
+                        "check the load and the disks of the storage, and the network to it",
+                    )
+                    .about(Kind::Storage, name.as_str());
             }
         }
     }

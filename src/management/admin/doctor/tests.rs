@@ -375,6 +375,23 @@ fn each_fault_has_one_finding() {
 }
 
 #[test]
+fn findings_about_the_configuration_name_where_they_are_fixed() {
+    let of_configuration = "storage-space storage-latency passive-addresses services settings second-factors mail";
+    for (row, (check, _, change)) in FAULTS.iter().enumerate() {
+        let Some(subject) = examine_after(*change).findings.remove(0).subject else {
+            assert!(of_configuration.split(' ').all(|name| name != *check), "row {row}");
+            continue;
+        };
+
+        let schema = argosy_api::kinds::input_schema(*subject.kind.known().unwrap());
+        let fields = argosy_model::schema::nested_fields(schema);
+        if let Some(field) = &subject.field {
+            assert!(fields.iter().any(|(path, _)| path == field), "row {row}: {field}");
+        }
+    }
+}
+
+#[test]
 fn each_check_has_a_fault_and_is_documented() {
     let page = include_str!("../../../../docs/operations/doctor.md");
     for Check { name, .. } in CHECKS {

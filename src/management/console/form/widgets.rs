@@ -135,6 +135,13 @@ impl Widget<'_> {
             .any(|path| self.path.strip_prefix("spec.") == Some(path))
     }
 
+    /// Returns whether this content of a tab has the top-level field in which the dotted `path` starts.
+    pub fn has_field(&self, path: &str) -> bool {
+        let name = path.split('.').next().unwrap_or_default();
+        let mut fields = self.children.iter().chain(&self.advanced).chain(&self.sections);
+        fields.any(|field| field.is_among(name))
+    }
+
     fn has_advanced_values(&self) -> bool {
         self.advanced.iter().any(|widget| widget.is_set)
     }

@@ -2,6 +2,8 @@
 
 use argosy_api::doctor::{CheckResult, CheckState, DoctorFinding, DoctorReport, DoctorSeverity, RunDoctor};
 
+use crate::form::labels::noun;
+use crate::navigation::{form_url, object_url};
 use crate::prelude::*;
 
 const GUIDE_PREFIX: &str = "; see docs/";
@@ -38,6 +40,43 @@ fn guide(finding: &DoctorFinding) -> Option<(&'static str, &'static str)> {
     super::docs::titles().find(|(path, _)| *path == wanted)
 }
 
+/// A link to where a finding is fixed.
+struct FixLink {
+    text: String,
+    href: String,
+}
+
+/// Returns the link to the form or page of the subject. A finding without one is about the nodes.
+fn fix_link(ctx: &Context, finding: &DoctorFinding) -> Option<FixLink> {
+    let Some(subject) = &finding.subject else {
+        return Some(FixLink {
+            text: "Open the cluster".to_owned(),
+            href: "/console/cluster".to_owned(),
+        });
+    };
+
+    let kind = *subject.kind.known()?;
+    let noun = noun(kind.as_str());
+    let Some(name) = &subject.name else {
+        return ctx.can_write(kind).then(|| FixLink {
+            text: format!("New {noun}"),
+            href: ctx.creation_url(kind),
+        });
+    };
+
+    let href = match &subject.field {
+        Some(field) => {
+            let form = url(&form_url(kind, name.as_str()), &[("field", field.as_str())]);
+            format!("{form}#spec.{field}")
+        }
+        None => object_url(kind, name.as_str()),
+    };
+    Some(FixLink {
+        text: format!("Open the {noun}"),
+        href,
+    })
+}
+
 fn check_tone(check: &CheckResult) -> &'static str {
     match check.state {
         CheckState::Passed => "ok",
@@ -58,4 +97,36 @@ async fn show(ctx: Context) -> Result {
         report,
         passed,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finding_links_to_its_subject() {
+        let mut ctx = Context::new(Router::new(), &http::Request::new(()).into_parts().0);
+        ctx.rights = AdminRole::Owner.into();
+
+        for (subject, expected) in [
+            (Value::Null, Some("/console/cluster")),
+            (json!({ "kind": "later", "name": "a" }), None),
+            (
+                json!({ "kind": "smtp-server" }),
+                Some("/console/resources/smtp-servers/new"),
+            ),
+            (
+                json!({ "kind": "storage", "name": "a b" }),
+                Some("/console/storages/a%20b"),
+            ),
+            (
+                json!({ "kind": "service", "name": "sftp", "field": "ssh.policy" }),
+                Some("/console/resources/services/sftp?field=ssh.policy#spec.ssh.policy"),
+            ),
+        ] {
+            let finding = json!({ "check": "", "severity": "error", "summary": "", "fix": "", "subject": subject });
+            let link = fix_link(&ctx, &serde_json::from_value(finding).unwrap());
+            assert_eq!(link.map(|link| link.href).as_deref(), expected);
+        }
+    }
 }

@@ -18,7 +18,7 @@ use super::file_queue;
 use super::timeline::{Entry, Timeline};
 use crate::filters::Chip;
 use crate::html::{self, cause};
-use crate::places::Places;
+use crate::places::{Labels, Places};
 use crate::prelude::*;
 
 /// Files per page, and so per selection.
@@ -204,24 +204,55 @@ impl Resending {
     }
 }
 
+/// The names of the senders and places of the files on a page.
+struct FilePlaces {
+    owners: Arc<Places>,
+    labels: Labels,
+}
+
+impl FilePlaces {
+    fn new(owners: Arc<Places>, files: &[TrackedFile]) -> Self {
+        let mut locations = Vec::new();
+        for file in files {
+            if file.sender.is_none() {
+                locations.push(source_folder(file));
+            }
+            locations.extend(file.deliveries.iter().map(|delivery| delivery.destination.clone()));
+        }
+
+        let labels = owners.labels(locations);
+        Self { owners, labels }
+    }
+}
+
+/// Returns the folder from which a file was taken, or else the root of its storage.
+fn source_folder(file: &TrackedFile) -> String {
+    let Some(delivery) = file.deliveries.first() else {
+        return format!("{}:/", html::text(&file.storage));
+    };
+
+    let location = delivery.source.location.to_string();
+    let folder = location.rsplit_once('/').map_or("", |(folder, _)| folder);
+    format!("{folder}/")
+}
+
 /// Names the destination of a delivery.
-fn destination(places: &Places, delivery: &Delivery) -> String {
-    places.location(&delivery.destination)
+fn destination(places: &FilePlaces, delivery: &Delivery) -> String {
+    places.labels.get(&delivery.destination)
 }
 
 /// Names the destinations of `deliveries`, each once.
-fn destinations<'a>(places: &Places, deliveries: impl Iterator<Item = &'a Delivery>) -> String {
+fn destinations<'a>(places: &FilePlaces, deliveries: impl Iterator<Item = &'a Delivery>) -> String {
     html::text(BTreeSet::from_iter(
         deliveries.map(|delivery| destination(places, delivery)),
     ))
 }
 
 /// Says from where to where a file goes: `Acme → ERP`.
-fn route(places: &Places, file: &TrackedFile) -> String {
-    let origin = match (&file.sender, file.deliveries.first()) {
-        (Some(sender), _) => places.account(sender),
-        (None, Some(delivery)) => places.location(&delivery.source.location.to_string()),
-        (None, None) => places.label(&html::text(&file.storage), "/"),
+fn route(places: &FilePlaces, file: &TrackedFile) -> String {
+    let origin = match &file.sender {
+        Some(sender) => places.owners.account(sender),
+        None => places.labels.get(&source_folder(file)),
     };
     if file.deliveries.is_empty() {
         return format!("From {origin}");
@@ -255,7 +286,7 @@ fn active_chips(ctx: &Context, states: &[(&str, &str)]) -> Vec<Chip> {
 struct ListPage<'a> {
     ctx: &'a Context,
     page: Result<TrackedFiles>,
-    places: Arc<Places>,
+    places: FilePlaces,
     resending: Resending,
     /// The queue of the transfer by which the list is filtered.
     queue_url: Option<String>,
@@ -311,6 +342,7 @@ async fn list(ctx: Context) -> Result {
     let files = page.as_ref().map(|page| page.files.as_slice()).unwrap_or_default();
     let places = Places::load(&ctx).await;
     let resending = Resending::load(&ctx, files, places.clone()).await;
+    let places = FilePlaces::new(places, files);
 
     let status = transfer_status(&ctx).await;
     let queue_url = status
@@ -344,7 +376,7 @@ struct FilePage<'a> {
     /// Why it waits or needs a person.
     panel: Option<Panel>,
     entries: Vec<Entry<'a>>,
-    places: Arc<Places>,
+    places: FilePlaces,
     resending: Resending,
 }
 
@@ -379,6 +411,7 @@ async fn show(ctx: Context, Path(id): Path<String>) -> Result {
 
     let places = Places::load(&ctx).await;
     let resending = Resending::load(&ctx, std::slice::from_ref(&file), places.clone()).await;
+    let places = FilePlaces::new(places, std::slice::from_ref(&file));
 
     render(&FilePage {
         ctx: &ctx,

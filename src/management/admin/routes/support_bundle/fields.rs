@@ -60,7 +60,7 @@ pub(super) fn status(path: &str) -> Class {
 /// Classifies the fields of the doctor's report by their paths.
 pub(super) fn doctor(path: &str) -> Class {
     match path {
-        "checks.description" | "checks.name" | "findings.check" => Class::Code,
+        "checks.description" | "checks.name" | "findings.check" | "findings.subject.field" => Class::Code,
         _ => Class::Text,
     }
 }

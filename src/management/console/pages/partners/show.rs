@@ -1,7 +1,5 @@
 //! The list of partners, and the page of one with its test.
 
-use std::sync::Arc;
-
 use argosy_api::findings::FindingCode;
 use argosy_api::partner_removal::ListDeletedPartners;
 use argosy_api::partners::{
@@ -14,7 +12,7 @@ use argosy_model::catalog::{As2Settings, Contact, ObjectKey, Partner, StorageFol
 use crate::html::label;
 use crate::navigation::{form_url, object_url};
 use crate::pages::alerts::Panel;
-use crate::places::Places;
+use crate::places::{Labels, Places};
 use crate::prelude::*;
 
 const PAGE_SIZE: usize = 50;
@@ -134,21 +132,32 @@ struct PartnerPage<'a> {
     alerts: Vec<Panel>,
     status: PartnerStatus,
     test: Option<PartnerTest>,
-    places: Arc<Places>,
+    labels: Labels,
 }
 
 impl PartnerPage<'_> {
     /// Returns the short name of a source, step or destination.
     fn stage_name(&self, route: &FileRoute, stage: &str) -> String {
-        let is_transfer = route.object.known().is_some_and(|key| key.kind == Kind::Transfer);
+        let is_transfer = is_of_transfer(route);
         match route.folders.get(stage) {
-            Some(folder) if is_transfer => self.places.label(folder.storage.as_str(), &folder.path.to_string()),
+            Some(folder) if is_transfer => self.labels.get(&folder.to_string()),
             // The name of the place would repeat that of the partner.
             Some(folder) => folder.path.to_string(),
             None if is_transfer => stage.trim_start_matches("pgp-").to_owned(),
             None => stage.to_owned(),
         }
     }
+}
+
+fn is_of_transfer(route: &FileRoute) -> bool {
+    route.object.known().is_some_and(|key| key.kind == Kind::Transfer)
+}
+
+/// Labels the sources and destinations of the transfers among `routes`.
+fn route_labels(places: &Places, routes: &[FileRoute]) -> Labels {
+    let transfers = routes.iter().filter(|route| is_of_transfer(route));
+    let folders = transfers.flat_map(|route| route.folders.values());
+    places.labels(folders.map(ToString::to_string))
 }
 
 async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result {
@@ -185,9 +194,9 @@ async fn page(ctx: &Context, name: String, test: Option<PartnerTest>) -> Result 
         is_enabled: status.health != PartnerHealth::Disabled,
         sends_as2: partner.spec[field!(Partner, as2)][field!(As2Settings, url)].is_string(),
         alerts: Panel::of_alerts(ctx, &status.alerts),
+        labels: route_labels(&places, &status.routes),
         status,
         test,
-        places,
     })
 }
 

@@ -362,6 +362,10 @@ impl FormState {
             .iter()
             .position(|tab| tab.content.has_error())
             .or_else(chosen)
+            .or_else(|| {
+                tabs.iter()
+                    .position(|tab| tab.content.has_field(ctx.query.get("field")))
+            })
             .unwrap_or_default();
         let name_error = builder.error.map(crate::html::sentence).unwrap_or_default();
 

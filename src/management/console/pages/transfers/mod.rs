@@ -4,8 +4,6 @@ mod route;
 mod steps;
 mod wizard;
 
-use std::sync::Arc;
-
 use argosy_api::options::DryRun;
 use argosy_api::transfers::{
     FileFilter, FilePage, FileSelection, FileState, ForgetFiles, GetTransferStatus, ListTransferFiles,
@@ -20,7 +18,7 @@ use argosy_util::text::{plural, visible};
 
 use super::alerts::Panel;
 use crate::objects;
-use crate::places::Places;
+use crate::places::{Labels, Places};
 use crate::prelude::*;
 
 /// Number of transfers or files on a page.
@@ -61,13 +59,13 @@ struct ListPage<'a> {
     ctx: &'a Context,
     transfers: Vec<Typed<Transfer>>,
     statuses: Vec<TransferStatus>,
-    places: Arc<Places>,
+    labels: Labels,
     next: Option<String>,
 }
 
 impl ListPage<'_> {
     fn headline(&self, transfer: &Typed<Transfer>) -> String {
-        route::headline(&self.places, &transfer.spec)
+        route::headline(&self.labels, &transfer.spec)
     }
 
     /// Returns the status of `transfer`, unless it has just been deleted.
@@ -78,11 +76,16 @@ impl ListPage<'_> {
 
 async fn list(ctx: Context) -> Result {
     let page = ctx.call(objects::list(Kind::Transfer, ctx.paging(PAGE_SIZE))).await?;
+    let transfers = Typed::<Transfer>::all(page.objects)?;
+
+    let places = Places::load(&ctx).await;
+    let labels = places.labels(transfers.iter().flat_map(|transfer| route::locations(&transfer.spec)));
+
     render(&ListPage {
         ctx: &ctx,
         statuses: ctx.call(ListTransferStatus {}).await?.transfers,
-        places: Places::load(&ctx).await,
-        transfers: Typed::all(page.objects)?,
+        labels,
+        transfers,
         next: page.next,
     })
 }

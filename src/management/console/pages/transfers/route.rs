@@ -4,7 +4,7 @@ use argosy_api::transfers::TransferReport;
 use argosy_model::catalog::{ARCHIVE_DAYS, AfterDelivery, Step, Storage, Transfer, TransferDestination};
 
 use crate::html::text;
-use crate::places::Places;
+use crate::places::{Labels, Places};
 use crate::prelude::*;
 
 /// The source or a destination.
@@ -40,12 +40,12 @@ pub struct Route {
 impl Route {
     /// Describes `transfer`, with the errors in `report`.
     pub async fn load(ctx: &Context, transfer: &Transfer, report: &TransferReport) -> Self {
-        let places = Places::load(ctx).await;
+        let labels = Places::load(ctx).await.labels(locations(transfer));
         let from = &transfer.source;
         let source = Endpoint {
             server: testable_server(ctx, from.storage.as_str()).await,
-            label: source_label(&places, transfer),
-            location: format!("{}:{}", from.storage.as_str(), from.path),
+            label: labels.get(&source_location(transfer)),
+            location: source_location(transfer),
             patterns: text(Vec::from_iter(from.include.iter().map(ToString::to_string))),
             error: report.source_error.clone(),
             steps: transfer.steps.iter().map(summarize).collect(),
@@ -60,7 +60,7 @@ impl Route {
             };
             destinations.push(Endpoint {
                 server,
-                label: destination_label(&places, to),
+                label: labels.get(&destination_location(to)),
                 location: to.label(),
                 patterns: text(Vec::from_iter(to.include.iter().map(ToString::to_string))),
                 error: report.destination_errors.get(&to.label()).cloned(),
@@ -88,25 +88,32 @@ async fn testable_server(ctx: &Context, name: &str) -> Option<String> {
     can_test.then(|| name.to_owned())
 }
 
-fn source_label(places: &Places, transfer: &Transfer) -> String {
-    places.label(transfer.source.storage.as_str(), &transfer.source.path.to_string())
+fn source_location(transfer: &Transfer) -> String {
+    format!("{}:{}", transfer.source.storage.as_str(), transfer.source.path)
 }
 
-fn destination_label(places: &Places, to: &TransferDestination) -> String {
-    match &to.as2_partner {
-        Some(partner) => format!("{} (AS2)", crate::html::capitalize(partner.as_str())),
-        None => places.label(to.storage_name().as_str(), &to.path.to_string()),
-    }
+fn destination_location(to: &TransferDestination) -> String {
+    format!("{}:{}", to.storage_name(), to.path)
 }
 
-/// Returns the route in one line: `Acme → ERP`.
-pub fn headline(places: &Places, transfer: &Transfer) -> String {
-    let source = source_label(places, transfer);
+/// Returns the locations of the source and the destinations, for [`Places::labels`].
+pub fn locations(transfer: &Transfer) -> Vec<String> {
+    let mut locations = vec![source_location(transfer)];
+    locations.extend(transfer.destinations.iter().map(destination_location));
+    locations
+}
+
+/// Returns the route in one line: `Acme inbox → ERP`.
+pub fn headline(labels: &Labels, transfer: &Transfer) -> String {
+    let source = labels.get(&source_location(transfer));
     if transfer.destinations.is_empty() {
         return format!("{source}: old files are {}", afterwards(transfer));
     }
-    let labels = transfer.destinations.iter().map(|to| destination_label(places, to));
-    format!("{source} → {}", Vec::from_iter(labels).join(", "))
+    let names = transfer
+        .destinations
+        .iter()
+        .map(|to| labels.get(&destination_location(to)));
+    format!("{source} → {}", Vec::from_iter(names).join(", "))
 }
 
 /// Returns what happens to the source files, as the end of `Files are …`.
