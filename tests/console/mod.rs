@@ -21,6 +21,7 @@ mod as2;
 mod everyday;
 mod jobs_forms;
 mod links;
+mod partner_list;
 mod partners;
 mod resources;
 mod review;

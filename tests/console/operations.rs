@@ -17,7 +17,10 @@ fn viewer_sees_the_cluster_but_cannot_change_it() {
     let doctor = viewer.get("/console/doctor").assert_ok().text();
     assert!(doctor.contains("The node has no site"), "{doctor}");
     assert!(doctor.contains("backup.md\">Backup and restore</a>"), "{doctor}");
-    assert!(doctor.contains("/console/resources/settings/cluster?field="), "{doctor}");
+    assert!(
+        doctor.contains("/console/resources/settings/cluster?field="),
+        "{doctor}"
+    );
     assert!(!doctor.contains("/console/support-bundle"), "{doctor}");
     assert_eq!(viewer.post("/console/support-bundle", &[]).status, 403);
     let close = format!("/console/sessions/{:032x}/close", 1);

@@ -5,6 +5,7 @@
 
 #[macro_use]
 pub mod operation;
+pub mod csv_import;
 pub mod kinds;
 pub mod limits;
 mod open;

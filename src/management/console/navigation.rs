@@ -160,6 +160,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("/signing-request", "/resources/certificates"),
     ("/resources/partners", "/partners"),
     ("/deleted-partners", "/partners"),
+    ("/partner-import", "/partners"),
     ("/recipes", "/handlers"),
     ("/storages", "/resources/storages"),
     ("/services", "/resources/services"),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_api::csv_import::CsvConverter;
 use argosy_api::login::WhoAmI;
 use argosy_events::party::{self, Party, SharedLimit, SharedPermit};
 use argosy_model::catalog::Rights;
@@ -51,13 +52,15 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 ];
 
 /// Returns a router that serves the console at `/` and under `/console`, and passes all other requests to `api`.
-pub fn router(api: Router) -> Router {
+/// `convert_csv` serves the import of partners.
+pub fn router(api: Router, convert_csv: CsvConverter) -> Router {
     let pages = pages::routes().fallback(async || Error::not_found());
     let forms = Arc::new(SharedLimit::new(MAX_FORMS, MAX_FORMS_PER_PARTY));
     let places = PlaceCache::default();
     // A fallback adds no path parameters to the request's extensions, which the API's router would take for its own.
     Router::new().fallback(move |mut request: Request| {
         request.extensions_mut().insert(places.clone());
+        request.extensions_mut().insert(convert_csv);
         dispatch(api.clone(), pages.clone(), forms.clone(), request)
     })
 }

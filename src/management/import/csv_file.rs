@@ -8,6 +8,7 @@ use argosy_model::catalog::{Operation, Operations, RequiredAuth};
 use argosy_model::ids::Name;
 use serde_json::json;
 
+use super::limits::MAX_CSV_COLUMNS;
 use super::model::{Account, Effect, Import, items, parse_bool};
 use super::rules::Rule;
 
@@ -17,6 +18,11 @@ const SEPARATORS: &[char] = &[';', ',', '\n'];
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
 pub fn read(text: &str) -> Result<Import, CliError> {
+    read_limited(text, usize::MAX)
+}
+
+/// Like [`read`], but fails if the file has more than `max_accounts`.
+pub fn read_limited(text: &str, max_accounts: usize) -> Result<Import, CliError> {
     let invalid = |error: csv::Error| CliError::failed("invalid CSV").with_source(error);
 
     // Excel reads the delimiter from a first line such as `sep=;`.
@@ -43,6 +49,12 @@ pub fn read(text: &str) -> Result<Import, CliError> {
             .with_hint("separate them with commas, semicolons or tabs")
     })?;
 
+    if columns.len() > MAX_CSV_COLUMNS {
+        return Err(CliError::failed(format!(
+            "the file has more than {MAX_CSV_COLUMNS} columns"
+        )));
+    }
+
     let mut seen = BTreeSet::new();
     for (number, column) in (1_usize..).zip(&mut columns) {
         if column.is_empty() {
@@ -62,8 +74,13 @@ pub fn read(text: &str) -> Result<Import, CliError> {
         if record.iter().all(str::is_empty) {
             continue;
         }
+        if import.accounts.len() == max_accounts {
+            let error = CliError::failed(format!("the file has more than {max_accounts} accounts"));
+            return Err(error.with_hint("split it, or use `argosy import csv`"));
+        }
 
         let mut account = Account::new(record.get(name_column).unwrap_or_default().trim());
+        account.row = row;
         account.rules = Rule::folder("/", Operations::FULL_ACCESS);
         account.has_default_rules = true;
         for (column, cell) in columns.iter().zip(&record).filter(|(_, cell)| !cell.trim().is_empty()) {

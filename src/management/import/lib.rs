@@ -8,6 +8,7 @@ mod homes;
 mod limits;
 mod model;
 mod openssh;
+mod partner_csv;
 mod partners;
 mod rules;
 mod sftpgo;
@@ -26,6 +27,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use self::model::{Effect, Finding};
+pub use self::partner_csv::convert_partner_csv;
 use self::writer::{Converted, StorageRoot};
 
 /// The subcommands of `argosy import`.
@@ -140,6 +142,7 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
         objects,
         folders,
         findings,
+        ..
     } = writer::convert(import, source, options);
     if objects.is_empty() {
         output::emit(&describe(&findings))?;

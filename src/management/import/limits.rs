@@ -8,3 +8,5 @@ pub const MAX_INCLUDE_DEPTH: usize = 16;
 pub const MAX_SCANNED_ENTRIES: usize = 1_000_000;
 /// Maximum depth of the directories whose modes an import checks.
 pub const MAX_SCANNED_DEPTH: usize = 100;
+/// Maximum number of columns of a CSV file.
+pub const MAX_CSV_COLUMNS: usize = 100;

@@ -102,6 +102,8 @@ pub enum Password {
 #[derive(Default)]
 pub struct Account {
     pub name: String,
+    /// The number of its row, if the source is a CSV file.
+    pub row: usize,
     /// The source has disabled the account.
     pub disabled: bool,
     pub partner: PartnerDetails,

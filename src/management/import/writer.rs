@@ -26,16 +26,35 @@ pub struct Converted {
     /// The folders that `apply` creates for each account.
     pub folders: BTreeMap<String, BTreeSet<VirtualPath>>,
     pub findings: Vec<Finding>,
+    /// The result for each account, in the order of the source.
+    pub accounts: Vec<AccountResult>,
 }
+
+/// What has become of one account of the source.
+pub struct AccountResult {
+    pub row: usize,
+    pub name: String,
+    pub is_created: bool,
+    /// Its part of [`Converted::findings`].
+    pub findings: Vec<Finding>,
+}
+
+/// The setting in the note about an account that cannot log in.
+pub const CREDENTIALS: &str = "credentials";
 
 /// Converts `import`. The names of its host keys start with `source`.
 pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted {
+    hash_passwords(&mut import.accounts);
+    convert_without_hashing(import, source, options)
+}
+
+/// Like [`convert`], but keeps passwords in plain text. The result must not be written to a file.
+pub fn convert_without_hashing(mut import: Import, source: &str, options: &Options) -> Converted {
     let mut objects = Vec::new();
     let mut add = |kind: Kind, name: &str, spec: Value| {
         objects.push(json!({ "kind": kind.as_str(), "name": name, "spec": spec }))
     };
-    let mut accounts = std::mem::take(&mut import.accounts);
-    hash_passwords(&mut accounts);
+    let accounts = std::mem::take(&mut import.accounts);
 
     let mut storages = options.storages.clone();
     for storage in new_storages(&accounts, &options.storages) {
@@ -79,6 +98,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
     let mut names = BTreeSet::new();
     let mut folders = BTreeMap::new();
     let mut partners = Partners::default();
+    let mut results = Vec::new();
     for mut account in accounts {
         if options.partners {
             account.use_own_partner();
@@ -102,6 +122,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
                 .map(|problem| problem.detail),
         };
         let problem = problem.or_else(|| partners.add(&mut account, &mut spec).err().map(|error| error.detail));
+        let is_created = problem.is_none();
         match problem {
             Some(problem) => account.report(Effect::Skipped, "account", format!("{problem}; create it by hand")),
             None => {
@@ -117,7 +138,14 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
                 }
             }
         }
-        import.findings.append(&mut account.findings);
+
+        import.findings.extend_from_slice(&account.findings);
+        results.push(AccountResult {
+            row: account.row,
+            name: account.name,
+            is_created,
+            findings: account.findings,
+        });
     }
 
     let mut objects_in_order = partners.into_objects();
@@ -130,6 +158,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
         objects: objects_in_order,
         folders,
         findings: import.findings,
+        accounts: results,
     }
 }
 
@@ -167,7 +196,10 @@ fn hash_passwords(accounts: &mut [Account]) {
                     };
                     match argosy_auth::hash_password(text) {
                         Ok(hash) => account.password = Some(Password::Hash(hash.0)),
-                        Err(error) => account.report(Effect::Narrowed, "password", format!("{error}; set a new one")),
+                        Err(error) => {
+                            account.password = None;
+                            account.report(Effect::Narrowed, "password", format!("{error}; set a new one"));
+                        }
                     }
                 }
             });
@@ -179,11 +211,12 @@ fn account_spec(account: &mut Account, storages: &[StorageRoot], accepted: &[Str
     let mut spec = Value::Object(std::mem::take(&mut account.fields));
     match &account.password {
         Some(Password::Hash(hash)) => spec[field!(account::Input, password_hash)] = json!(hash),
+        Some(Password::Plain(text)) => spec[field!(account::Input, password)] = json!(text.as_str()),
         // Explicit, because `apply` would keep the password of an account that it replaces.
-        _ => spec[field!(account::Input, password)] = Value::Null,
+        None => spec[field!(account::Input, password)] = Value::Null,
     }
-    if spec[field!(account::Input, password_hash)].is_null() && account.keys.is_empty() {
-        account.report(Effect::Note, "credentials", "has no password and no key; set one");
+    if account.password.is_none() && account.keys.is_empty() {
+        account.report(Effect::Note, CREDENTIALS, "has no password and no key; set one");
     }
     if !account.email.is_empty() {
         match dto::check_input(Kind::Account, json!({ "email": account.email })) {

@@ -37,7 +37,7 @@ pub fn open(
 
     let tls: TlsSource = Arc::new(move || tls.server_config());
     let service = AdminService::new(
-        argosy_console::router(admin.router()),
+        argosy_console::router(admin.router(), argosy_import::convert_partner_csv),
         tls.clone(),
         config.admin_proxy_networks.clone(),
     );

@@ -478,8 +478,8 @@ impl ExportPage {
         document
     }
 
-    /// Returns the YAML comment at the start of the export of `partner`.
-    pub fn header(&self, partner: &Name) -> String {
+    /// Returns the YAML comment at the start of the export of `partners`.
+    pub fn header(&self, partners: &[Name]) -> String {
         let required = |is_secret: bool| {
             let items = self.requires.iter().filter(|item| item.field.is_some() == is_secret);
             Vec::from_iter(items.map(ToString::to_string))
@@ -489,8 +489,12 @@ impl ExportPage {
             .omitted
             .iter()
             .map(|item| format!("{} `{}`: {}", item.kind, item.name, item.description));
-        let mut text =
-            format!("# Partner `{partner}`. Review it on the other cluster with `argosy apply --dry-run -f FILE`.\n");
+
+        let mut text = String::new();
+        for partner in partners {
+            text += &format!("# Partner `{partner}`.\n");
+        }
+        text += "# Review this file on the other cluster with `argosy apply --dry-run -f FILE`.\n";
         text += "# Addresses, and the partner's keys and certificates, are those that this cluster uses.\n";
 
         for (title, lines) in [

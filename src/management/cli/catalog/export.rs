@@ -82,7 +82,7 @@ impl Run for ExportArgs {
         if let Some(partner) = &self.partner
             && matches!(format, Format::Yaml)
         {
-            text.insert_str(0, &export.header(partner));
+            text.insert_str(0, &export.header(std::slice::from_ref(partner)));
         }
         if let Some(passphrase) = passphrase {
             text = argosy_crypto::passphrase::encrypt(&text, &passphrase)

@@ -26,6 +26,23 @@ on("change", "form", (form, { target }) => {
   showRelevant();
 });
 
+// A text file goes into a text area, which is what the form submits. Excel writes "Unicode Text" in UTF-16.
+on("change", "[data-read-into]", async ({ files: [file], dataset }) => {
+  if (!file) return;
+  const area = byId(dataset.readInto);
+  const fail = (detail) => document.dispatchEvent(new CustomEvent("argosy:error", { detail }));
+  area.value = "";
+  if (file.size > Number(dataset.maxBytes)) return fail(`${file.name} is too large. Split it into smaller files.`);
+  try {
+    const bytes = new Uint8Array(await file.arrayBuffer());
+    const encoding = { 0xff: "utf-16le", 0xfe: "utf-16be" }[bytes[0]] ?? "utf-8";
+    area.value = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+    area.dispatchEvent(new Event("input", { bubbles: true }));
+  } catch {
+    fail(`${file.name} cannot be read as text. Save it as CSV in UTF-8.`);
+  }
+});
+
 on("keydown", ".trial input", (_, event) => {
   if (event.key !== "Enter") return;
   event.preventDefault();

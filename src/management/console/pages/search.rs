@@ -151,6 +151,7 @@ const ACTIONS: &[(Kind, &str, &str, &str)] = &[
     (Kind::PgpKey, "Rotate or replace a key", keys::PAGE, "renew certificate host openpgp pgp pfx"),
     (Kind::Certificate, "Request a certificate", "/console/signing-request", "csr signing buy"),
     (Kind::Tenant, "Delegate a business unit", "/console/tenant-setup", "tenant department with approval"),
+    (Kind::Partner, "Import partners", "/console/partner-import", "csv spreadsheet bulk accounts"),
     (Kind::ReportSchedule, "Send a report", "/console/reports", "now monthly mail"),
     (Kind::Transfer, "Run or pause a transfer", "/console/transfers", "start stop resume retry now"),
     (Kind::Account, "Send a file again", "/console/files", "resend retry"),

@@ -2,11 +2,15 @@
 
 mod connection;
 mod delete;
+mod import;
+mod list;
+mod selection;
 mod sheet;
 mod show;
 mod wizard;
 
 pub use self::connection::{Handover, browser_host, generate_password, hand_over, invite, settings};
+pub use self::selection::selected;
 use crate::prelude::*;
 
 /// Returns the routes.
@@ -14,6 +18,8 @@ pub fn routes() -> Router {
     let routes = [
         connection::routes(),
         delete::routes(),
+        import::routes(),
+        list::routes(),
         sheet::routes(),
         show::routes(),
         wizard::routes(),

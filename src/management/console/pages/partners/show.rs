@@ -1,10 +1,9 @@
-//! The list of partners, and the page of one with its test.
+//! The page of a partner, with its test.
 
 use argosy_api::findings::FindingCode;
-use argosy_api::partner_removal::ListDeletedPartners;
 use argosy_api::partners::{
-    Check, CheckResult, FileRoute, GetPartnerStatus, ListPartnerHealth, PartnerHealth, PartnerStatus, PartnerSummary,
-    PartnerTest, PartnerTestOptions, TestPartner,
+    Check, CheckResult, FileRoute, GetPartnerStatus, PartnerHealth, PartnerStatus, PartnerTest, PartnerTestOptions,
+    TestPartner,
 };
 use argosy_api::{decode_field, field};
 use argosy_model::catalog::{As2Settings, Contact, ObjectKey, Partner, StorageFolder, StoragePath};
@@ -15,17 +14,14 @@ use crate::pages::alerts::Panel;
 use crate::places::{Labels, Places};
 use crate::prelude::*;
 
-const PAGE_SIZE: usize = 50;
-
 /// Returns the routes.
 pub fn routes() -> Router {
     Router::new()
-        .route("/console/partners", get(list))
         .route("/console/partners/{name}", get(show).post(test))
         .route("/console/partners/{name}/enabled", post(set_enabled))
 }
 
-fn health_tone(health: &PartnerHealth) -> &'static str {
+pub(super) fn health_tone(health: &PartnerHealth) -> &'static str {
     match health {
         PartnerHealth::Healthy => "ok",
         PartnerHealth::Warning => "warning",
@@ -34,7 +30,7 @@ fn health_tone(health: &PartnerHealth) -> &'static str {
     }
 }
 
-fn health_label(health: &PartnerHealth) -> String {
+pub(super) fn health_label(health: &PartnerHealth) -> String {
     match health {
         PartnerHealth::Unused => "Not used yet".to_owned(),
         other => label(other),
@@ -69,48 +65,6 @@ fn caption(object: &Open<ObjectKey>) -> String {
 /// Returns whether a check is that of a connection, whose own test can trust a host key.
 fn is_failed_storage(check: &Check) -> bool {
     check.result == CheckResult::Failed && check.object.known().is_some_and(|key| key.kind == Kind::Storage)
-}
-
-#[derive(Template)]
-#[template(path = "partners/list.html")]
-struct ListPage<'a> {
-    ctx: &'a Context,
-    partners: Vec<PartnerSummary>,
-    /// The number of all partners, and of those with a problem.
-    total: usize,
-    with_problems: usize,
-    has_deleted: bool,
-    next: Option<String>,
-}
-
-async fn list(ctx: Context) -> Result {
-    let mut partners = ctx.call(ListPartnerHealth {}).await?.partners;
-    let total = partners.len();
-    let with_problems = partners.iter().filter(|partner| partner.problem.is_some()).count();
-
-    let text = ctx.query.get("q").trim().to_lowercase();
-    partners.retain(|partner| {
-        partner.name.as_str() > ctx.query.get("after")
-            && (partner.problem.is_some() || !ctx.query.has("problems"))
-            && format!("{} {}", partner.name, partner.company)
-                .to_lowercase()
-                .contains(&text)
-    });
-
-    let next = (partners.len() > PAGE_SIZE).then(|| partners[PAGE_SIZE - 1].name.to_string());
-    partners.truncate(PAGE_SIZE);
-
-    let read = Default::default();
-    let deleted = ctx.call(ListDeletedPartners { read }).await?;
-
-    render(&ListPage {
-        ctx: &ctx,
-        partners,
-        total,
-        with_problems,
-        has_deleted: !deleted.partners.is_empty(),
-        next,
-    })
 }
 
 #[derive(Template)]
