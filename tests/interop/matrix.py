@@ -2,6 +2,7 @@
 
 Each case has its own partner. An upload is cut at most once, and a client that then fails is run a second time. The
 client must report success, and the destination must end up with exactly one file, which has the right name and bytes.
+The partner must be left without an alert, although `alert_delay` has its lowest value.
 
 Run it with the Python of target/test-venv, after `tests/run --part interop` has installed the clients.
 """
@@ -61,7 +62,11 @@ FIRST_FTP_PORT = 20_000
 PORTS_PER_FTP_SERVICE = 10
 # Only detects a file that is never delivered.
 DELIVERY_TIMEOUT_SECONDS = 150
+# Only detects an alert that never opens or ends.
+ALERT_TIMEOUT_SECONDS = 60
 OFFICE_PASSWORD = "hands over the files"
+# The only partner that is meant to get an alert.
+SENTINEL = "sentinel"
 
 
 @dataclasses.dataclass
@@ -141,6 +146,7 @@ class Site:
         cleanup.callback(self.node.stop)
 
         self.cli("certificate", "create", "main", "--self-signed", "--name", self.link_address)
+        self.cli("settings", "set", "--alert-delay", "1s")
         office = {"password": OFFICE_PASSWORD,
                   "home": {"storage": "files", "folder": "/outgoing", "grants": [{"allow": ["list", "write"]}]}}
         self.apply([{"kind": "storage", "name": "files", "spec": self.storage.spec},
@@ -190,9 +196,12 @@ class Site:
 
     def hand_over(self, case):
         """Gives the route to the outbox a file, as an internal application would."""
+        self.put("office", OFFICE_PASSWORD, "/%s/%s" % (case.partner, NAME), case.content)
+
+    def put(self, user, password, path, content):
         with paramiko.Transport((OPTIONS.address, SFTP_PORT)) as transport:
-            transport.connect(username="office", password=OFFICE_PASSWORD)
-            transport.open_sftp_client().putfo(io.BytesIO(case.content), "/%s/%s" % (case.partner, NAME), confirm=False)
+            transport.connect(username=user, password=password)
+            transport.open_sftp_client().putfo(io.BytesIO(content), path, confirm=False)
 
     def listen(self, case, link):
         """Makes the service of a case reachable through `link`, and returns the port for the client."""
@@ -264,6 +273,31 @@ class Site:
                         for name, content in files.items()]
         return "the destination has " + (", ".join(descriptions) or "no file")
 
+    def raise_sentinel_alert(self):
+        """Leaves an upload under a temporary name. When its alert opens, all earlier requests have been assessed."""
+        created = self.cli("partner", "create", SENTINEL, "--login", "password", "--wait", "--wait-timeout", 60)
+        self.put(SENTINEL, created["password"], "/inbox/%s.filepart" % NAME, b"unfinished")
+
+    def check_alerts(self, cases):
+        """Gives a problem to each of `cases` that is left with an alert. One may have been open during a cut."""
+        def alerts():
+            return self.cli("alert", "list")["alerts"]
+
+        def has_sentinel_alert():
+            return any(alert["partner"] == SENTINEL and alert["state"] == "open" for alert in alerts())
+
+        def false_alarms():
+            return [(case, alert) for alert in alerts() for case in cases if alert["partner"] in (case.partner, None)]
+
+        deadline = time.monotonic() + ALERT_TIMEOUT_SECONDS
+        if not becomes_true(has_sentinel_alert, deadline):
+            sys.exit("error: an upload that has kept its temporary name has raised no alert")
+        if becomes_true(lambda: not false_alarms(), deadline):
+            return
+
+        for case, alert in false_alarms():
+            case.problem = "false alarm `%s`: %s" % (alert["cause"], alert["explanation"]["summary"])
+
 
 def run_cases(storage, folder):
     cases = select_cases()
@@ -272,11 +306,13 @@ def run_cases(storage, folder):
         site.create_ftp_services(cases)
         with concurrent.futures.ThreadPoolExecutor(OPTIONS.parallel) as clients:
             list(clients.map(site.run_client, cases))
+        site.raise_sentinel_alert()
 
         deadline = time.monotonic() + DELIVERY_TIMEOUT_SECONDS
         for case in cases:
             if case.kind != "download" and not case.problem:
                 case.problem = site.check_destination(case, deadline)
+        site.check_alerts([case for case in cases if not case.problem])
     return cases
 
 

@@ -1,5 +1,6 @@
 //! Partners, from onboarding to removal.
 
+mod alerts;
 mod create;
 mod delete;
 pub mod lifecycle;

@@ -127,6 +127,96 @@ fn outage_and_changed_host_key_cost_no_attempts() {
     cluster.assert_no_panics();
 }
 
+/// Returns the names of the nodes that run the transfer and the job that maintains the alerts.
+fn job_nodes(fixture: &Fixture<'_>, observer: usize) -> [Value; 2] {
+    let list = fixture.cluster.api(observer).get("/api/v1/jobs").json();
+    let jobs = list["jobs"].as_array().cloned().unwrap_or_default();
+
+    [format!("transfer/{}", fixture.name), "alerts/cluster".to_owned()].map(|name| {
+        let job = jobs.iter().find(|job| job["name"] == name);
+        job.map_or(Value::Null, |job| job["node"].clone())
+    })
+}
+
+#[test]
+#[ignore = "full: waits for a failover"]
+fn outage_keeps_its_alert_when_its_node_dies() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(3);
+    let server = Sshd::start();
+    let alerts = |node: usize| cluster.api(node).get("/api/v1/alerts").assert_ok().json()["alerts"].clone();
+    let await_event = |event: &str| {
+        eventually(event, TIMEOUT, || {
+            let found = search(&cluster, &format!("--type {event}")).pop();
+            found.ok_or_else(|| alerts(0).to_string())
+        })
+    };
+
+    // This leaves all jobs to the first node.
+    for node in [1, 2] {
+        cluster.cli(node, &["node", "drain"], b"").assert_ok();
+    }
+    let fixture = push_to(&cluster, &server);
+
+    // The server exits at once with this configuration.
+    server.configure("NoSuchOption yes", &[]);
+    server.disconnect();
+    fixture.upload(0, &[("in/a", b"a")]);
+    let opened = await_event("alert-opened");
+    let since = alerts(0)[0]["explanation"]["since"].clone();
+    assert!(since.is_string(), "{}", alerts(0));
+
+    for node in [1, 2] {
+        fixture.await_status(node, |status| status["state"] == "blocked");
+    }
+    let first = cluster.nodes[0].name.as_str();
+    assert_eq!(job_nodes(&fixture, 0), [first, first]);
+
+    for node in [1, 2] {
+        cluster.cli(node, &["node", "undrain"], b"").assert_ok();
+    }
+    cluster.nodes[0].kill();
+
+    let assert_unchanged = || {
+        let found = alerts(1);
+        assert_eq!(found.as_array().map(Vec::len), Some(1), "{found}");
+        assert_eq!(found[0]["id"], opened["alert"], "{found}");
+        assert_eq!(found[0]["state"], "open", "{found}");
+        assert_eq!(found[0]["explanation"]["since"], since, "{found}");
+
+        let status = cluster.api(1).get(&format!("{}/status", fixture.api_path()));
+        let status = status.assert_ok().json();
+        assert_eq!(status["state"], "blocked", "{status}");
+        found[0].clone()
+    };
+
+    eventually("both jobs move", TIMEOUT, || {
+        assert_unchanged();
+        let nodes = job_nodes(&fixture, 1);
+        let have_moved = nodes.iter().all(|node| node.is_string() && *node != first);
+        have_moved.then_some(()).ok_or_else(|| format!("{nodes:?}"))
+    });
+
+    // The alert counts this file only after the new run has reported it to the new job.
+    cluster.wait_ready(1);
+    fixture.upload(1, &[("in/b", b"b")]);
+    eventually("the alert counts both files", TIMEOUT, || {
+        let alert = assert_unchanged();
+        (alert["count"] == 2).then_some(()).ok_or_else(|| alert.to_string())
+    });
+
+    cluster.nodes[0].start();
+    cluster.wait_ready(0);
+    server.configure("", &[]);
+    await_names(&server.home(), &["a", "b"]);
+    await_event("alert-ended");
+
+    let events = search(&cluster, "--type alert-opened --type alert-ended");
+    let types = Vec::from_iter(events.iter().filter_map(|event| event["event"].as_str()));
+    assert_eq!(types, ["alert-opened", "alert-ended"], "{events:?}");
+    cluster.assert_no_panics();
+}
+
 #[test]
 #[ignore = "full: copies slowly"]
 fn interrupted_push_resumes() {
