@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use argosy_api::partners::{Connection, FileRoute, PartnerCredential, PartnerStatus, PartnerSummaries, PartnerSummary};
 use argosy_model::access::Access;
-use argosy_model::catalog::{Kind, Object, ObjectKey, Partner, Pausable, StoragePath, Transfer, TransferDestination, View};
+use argosy_model::catalog::{
+    Kind, Object, ObjectKey, Partner, Pausable, StoragePath, Transfer, TransferDestination, View,
+};
 
 use crate::health::{self, Facts};
 use crate::scope::{Scope, Scopes, folders_of};
