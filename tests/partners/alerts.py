@@ -374,9 +374,12 @@ def interrupt_upload(route):
 
 
 def deny_writing(route):
-    route.site.change("group create no-uploads")
-    route.site.change("group grant add no-uploads --path / --deny write")
-    route.set_account("--group no-uploads")
+    route.site.change("account grant add --path /inbox --deny write", route.partner)
+
+
+def allow_writing(route):
+    route.site.change("account grant add --path /inbox --allow list,write,rename", route.partner)
+    route.send()
 
 
 def use_wrong_password(route):
@@ -519,8 +522,8 @@ CASES = [
     Case("temporary-name", Inbound, "temporary-name", "temporary name",
          lambda route: route.send(path=route.name + ".filepart"),
          lambda route: route.remedy("rename", NAME=route.name), has_file=False),
-    Case("no-writable-folder", Inbound, "misconfigured", "cannot upload to /inbox", deny_writing,
-         edit_and_send_again("--group none"), has_file=False),
+    Case("no-writable-folder", Inbound, "misconfigured", "cannot upload to /inbox", deny_writing, allow_writing,
+         has_file=False),
     Case("wrong-password", Inbound, "login-failed", "cannot log in", use_wrong_password, set_new_password,
          has_file=False),
     Case("other-pgp-key", Encrypted, "failed", "decrypts the message", encrypt_to_other_key,

@@ -9,7 +9,7 @@ use argosy_api::partners::{Check, CheckResult};
 use argosy_model::access::Access;
 use argosy_model::catalog::folders::{FolderUse, Role};
 use argosy_model::catalog::{
-    Account, AfterDelivery, Kind, Object, ObjectKey, Operation, Partner, Pattern, StoragePath, Transfer,
+    Account, AfterDelivery, GrantScope, Kind, Object, ObjectKey, Operation, Partner, Pattern, StoragePath, Transfer,
     TransferDestination, TransferMode, View,
 };
 use argosy_model::ids::Name;
@@ -70,6 +70,26 @@ impl Member {
         self.may(Operation::Write, folder, is_recursive) || self.may(Operation::Read, folder, is_recursive)
     }
 
+    /// Returns a folder that was set up for the account and is of no use to it, if it cannot upload anywhere.
+    ///
+    /// That tells a partner that has lost its inbox from one that only downloads.
+    fn lost_inbox(&self) -> Option<&VirtualPath> {
+        let account = self.access.account();
+        if !account.enabled || self.may(Operation::Write, &VirtualPath::root(), true) {
+            return None;
+        }
+
+        let of_home = account.home.iter().flat_map(|home| &home.grants);
+        of_home.chain(&account.grants).find_map(|grant| {
+            let GrantScope::Below(folder) = &grant.scope else {
+                return None;
+            };
+
+            let is_hidden = grant.deny.contains(Operation::Read);
+            (!is_hidden && !self.may_exchange(folder, true)).then_some(folder)
+        })
+    }
+
     fn may_use(&self, operation: Operation, used: &FolderUse) -> bool {
         let paths = self.paths_of(&used.folder);
         paths.iter().any(|path| self.may(operation, path, used.is_recursive))
@@ -103,6 +123,11 @@ pub fn check(view: &Arc<View>, partner: &Object<Partner>, scope: &Scope) -> Vec<
 
     // Whatever else such an account lacks follows from that.
     if faults.is_empty() {
+        for member in &folders.members {
+            let upload = |folder: &VirtualPath| (member.name.clone(), Fault::Upload(folder.to_string()));
+            faults.extend(member.lost_inbox().map(upload));
+        }
+
         faults.extend(folders.check_as2());
         faults.extend(
             scope
@@ -145,7 +170,7 @@ impl Fault {
             Self::Download(folder) => format!("{key} cannot download from {folder}, where its files are delivered"),
         };
 
-        let hint = "check its folders, its permissions and those of its groups, and whether the storage is read-only";
+        let hint = "allow it with `argosy account grant add`, or check its groups and whether the storage is read-only";
         Check::new(&key, CheckResult::Failed, Message::hinted(detail, hint))
     }
 }
