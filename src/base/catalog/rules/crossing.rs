@@ -72,6 +72,16 @@ pub(super) fn may_move(view: &Arc<View>, mut owners: BTreeSet<Name>, from: Stora
     recipients.keys().all(may_receive)
 }
 
+/// Returns the partners that can get the files that `transfer` takes.
+pub(super) fn recipients(view: &Arc<View>, transfer: &Transfer) -> BTreeSet<Name> {
+    let mut routes = Routes::new(view);
+    let mut recipients = BTreeSet::from_iter(as2_partners(transfer).cloned());
+    for output in transfer.outputs() {
+        recipients.extend(routes.search(Side::Recipients, &output).into_keys());
+    }
+    recipients
+}
+
 /// Returns the objects whose routes a change to `key` can make invalid.
 fn dependents(before: &View, next: &View, key: &ObjectKey) -> Vec<ObjectKey> {
     let name = &key.name;
@@ -193,6 +203,16 @@ impl<'a> Routes<'a> {
             return known.clone();
         }
 
+        let mut partners = self.search(side, &start);
+        partners.retain(|name, _| !self.shares_with_any(name));
+
+        let partners = Rc::new(partners);
+        self.found.insert((side, start), partners.clone());
+        partners
+    }
+
+    /// Returns all partners on one `side` of the routes through `start`.
+    fn search(&mut self, side: Side, start: &FolderUse) -> Partners {
         let view = self.view;
         let mut partners = Partners::new();
         let mut visited = BTreeSet::from([start.clone()]);
@@ -223,9 +243,6 @@ impl<'a> Routes<'a> {
             }
         }
 
-        partners.retain(|name, _| !self.shares_with_any(name));
-        let partners = Rc::new(partners);
-        self.found.insert((side, start), partners.clone());
         partners
     }
 

@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use argosy_model::catalog::folders::{Relation, Role};
-use argosy_model::catalog::{Actor, AdminRole, ObjectId, Rights, StoragePath, View, has_file_content};
+use argosy_model::catalog::folders::{FolderUse, Relation, Role};
+use argosy_model::catalog::{
+    Actor, AdminRole, ObjectId, Pattern, Rights, StoragePath, Transfer, TransferMode, View, has_file_content,
+};
+use argosy_model::path::VirtualPath;
 use argosy_util::error::explained;
 
 use super::crossing;
@@ -14,8 +17,10 @@ use super::crossing;
 pub enum FileAccess<'a> {
     /// Get its size and its tracking ID.
     Inspect,
-    /// Download or upload it.
+    /// Download it, or continue an upload.
     Content,
+    /// Start to upload it.
+    Upload,
     /// Delete it.
     Delete,
     /// Give it another name, another folder or both.
@@ -48,6 +53,15 @@ pub enum FileRefusal {
     #[error("the file cannot leave the folders of a disabled partner")]
     #[hint("enable the partner first")]
     DisabledPartner,
+    #[error("the file is in the source of a transfer that requires a release")]
+    #[hint("release, skip or delete it; only a file that the transfer does not take can be renamed")]
+    AwaitsRelease,
+    #[error("the folder is a destination of a transfer that requires a release")]
+    #[hint("put the file into the source of that transfer")]
+    BypassesRelease,
+    #[error("the folder is the source of a transfer that requires a release, and that transfer names it differently")]
+    #[hint("use the storage and the exact path of the transfer's source")]
+    SourceAlias,
 }
 
 /// Checks that `actor`, who has `rights`, may have `access` to `file`. `view` is that of the whole cluster.
@@ -75,14 +89,23 @@ pub fn check(
     let (to, senders) = match access {
         FileAccess::Inspect => return Ok(()),
         FileAccess::Content => return check_content(),
+        FileAccess::Upload => {
+            check_content()?;
+            check_source_name(view, file)?;
+            return check_destination(view, file);
+        }
         FileAccess::Delete => return check_approval(),
         FileAccess::Move { to, senders } => (to, senders),
     };
 
     check_reach(view, rights, to)?;
+    check_held(view, file, to)?;
+    check_source_name(view, to)?;
+
     if folder_of(file) == folder_of(to) {
-        return Ok(());
+        return check_rename(view, file, to, check_content);
     }
+    check_destination(view, to)?;
 
     // Whoever chooses where a file goes can choose a folder that they can read.
     let host = view.partner_at(file).map(|partner| &partner.name);
@@ -103,6 +126,146 @@ pub fn check(
 
 fn folder_of(file: &StoragePath) -> StoragePath {
     StoragePath::new(&file.storage, &file.path.parent().unwrap_or_default())
+}
+
+/// Returns the folder of `file`, without its subfolders.
+fn folder_use(file: &StoragePath) -> FolderUse {
+    FolderUse {
+        role: Role::Mount,
+        folder: folder_of(file),
+        is_recursive: false,
+    }
+}
+
+/// Returns the transfers that deliver files from the folder of `file`, whichever storage names it.
+fn readers<'a>(view: &'a View, file: &StoragePath) -> Vec<&'a Transfer> {
+    view.folder_sharers(&folder_use(file), &[Role::Source])
+        .filter_map(|user| view.transfers.get(&user.key.name))
+        .map(|transfer| &transfer.spec)
+        .filter(|transfer| transfer.mode == TransferMode::Deliver)
+        .collect()
+}
+
+/// Whether a transfer takes a file of its source, judged by the name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Selection {
+    Taken,
+    Left,
+    /// It depends on a date or on a regular expression.
+    Unknown,
+}
+
+fn selection(transfer: &Transfer, file: &StoragePath) -> Selection {
+    let source = &transfer.source;
+    let mut patterns = source.include.iter().chain(&source.exclude);
+    if patterns.any(|pattern| pattern.source().contains("{date")) {
+        return Selection::Unknown;
+    }
+
+    let name = file.path.file_name().unwrap_or_default();
+    let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
+    let is_included = source.include.is_empty() || matches(&source.include);
+
+    if !is_included || matches(&source.exclude) {
+        Selection::Left
+    } else if source.regex.is_some() {
+        Selection::Unknown
+    } else {
+        Selection::Taken
+    }
+}
+
+/// Returns whether `transfer` may take a file only because it is renamed to `to`.
+fn may_gain(transfer: &Transfer, file: &StoragePath, to: &StoragePath) -> bool {
+    selection(transfer, to) != Selection::Left && selection(transfer, file) != Selection::Taken
+}
+
+/// Keeps a file in the source of a transfer that requires a release.
+///
+/// A file that the transfer takes also keeps its name, because the last administrator who has renamed it is its sender.
+fn check_held(view: &View, file: &StoragePath, to: &StoragePath) -> Result<(), FileRefusal> {
+    let transfers = readers(view, file);
+    if !transfers.iter().any(|transfer| transfer.require_release) {
+        return Ok(());
+    }
+
+    let is_bypassed = transfers.iter().any(|transfer| {
+        if transfer.require_release {
+            selection(transfer, file) != Selection::Left
+        } else {
+            may_gain(transfer, file, to)
+        }
+    });
+    if is_bypassed || folder_of(file) != folder_of(to) {
+        return Err(FileRefusal::AwaitsRelease);
+    }
+    Ok(())
+}
+
+/// Checks that a transfer that requires a release will find the sender of `file`. Tracking compares exact locations.
+fn check_source_name(view: &View, file: &StoragePath) -> Result<(), FileRefusal> {
+    for transfer in readers(view, file) {
+        let source = transfer.input().folder;
+        let fixed_path = transfer.source.fixed_path();
+
+        let mut folders = std::iter::successors(file.path.parent(), VirtualPath::parent);
+        let is_exact = source.storage == file.storage && folders.any(|folder| folder == fixed_path);
+        if transfer.require_release && !is_exact {
+            return Err(FileRefusal::SourceAlias);
+        }
+    }
+    Ok(())
+}
+
+/// Checks that `file` is in no destination of a transfer that requires a release.
+fn check_destination(view: &View, file: &StoragePath) -> Result<(), FileRefusal> {
+    for user in view.folder_sharers(&folder_use(file), &[Role::Destination]) {
+        let Some(transfer) = view.transfers.get(&user.key.name) else {
+            continue;
+        };
+
+        // The archive and the error folder have the same role.
+        let mut destinations = transfer.spec.destinations.iter();
+        if transfer.spec.require_release && destinations.any(|to| to.path == user.used.folder.path) {
+            return Err(FileRefusal::BypassesRelease);
+        }
+    }
+    Ok(())
+}
+
+/// Treats a rename as a move if the new name chooses among the partners that get files from the folder.
+fn check_rename(
+    view: &Arc<View>,
+    file: &StoragePath,
+    to: &StoragePath,
+    check_content: impl Fn() -> Result<(), FileRefusal>,
+) -> Result<(), FileRefusal> {
+    let mut all = BTreeSet::new();
+    let mut owners = BTreeSet::new();
+    let mut gained = BTreeSet::new();
+
+    for transfer in readers(view, file) {
+        let recipients = crossing::recipients(view, transfer);
+        if selection(transfer, file) == Selection::Taken {
+            owners.extend(recipients.iter().cloned());
+        }
+        if may_gain(transfer, file, to) {
+            gained.extend(recipients.iter().cloned());
+        }
+        all.extend(recipients);
+    }
+
+    if all.len() <= 1 || gained.is_subset(&owners) {
+        return Ok(());
+    }
+    check_content()?;
+
+    for recipient in gained.difference(&owners) {
+        if !owners.iter().all(|owner| crossing::may_share(view, owner, recipient)) {
+            return Err(FileRefusal::OtherPartner);
+        }
+    }
+    Ok(())
 }
 
 /// Checks that `rights` extend to the place of `file`, whichever storage names it.
@@ -131,7 +294,6 @@ mod tests {
     use argosy_model::catalog::{Kind, Object, ObjectKey, SETTINGS_NAME};
     use argosy_model::clock::UnixMillis;
     use argosy_model::ids::Name;
-    use argosy_model::path::VirtualPath;
     use serde_json::{Value, json};
 
     use super::*;
@@ -149,6 +311,10 @@ mod tests {
     fn site(has_approval: bool) -> Arc<View> {
         let at = |path: &str| json!({"storage": "files", "path": path});
         let disk = |root: &str| json!({"type": "posix", "root": root});
+        let route = |from: &str, glob: &str, to: &str, require_release: bool| {
+            let source = json!({"storage": "files", "path": from, "include": [glob]});
+            json!({"source": source, "destinations": [at(to)], "after": "delete", "require_release": require_release})
+        };
 
         #[rustfmt::skip]
         let objects: Vec<(Kind, &str, Value)> = vec![
@@ -163,6 +329,10 @@ mod tests {
             (Kind::Partner, "idle", json!({"folders": [at("/idle")], "enabled": false})),
             (Kind::Transfer, "in", json!({"source": at("/acme/in"), "destinations": [at("/erp")], "after": "delete"})),
             (Kind::Transfer, "out", json!({"source": at("/pay"), "destinations": [at("/bank/out")], "after": "delete"})),
+            (Kind::Transfer, "held", route("/bank/pay", "PO*", "/bank/paid", true)),
+            (Kind::Transfer, "free", route("/bank/pay", "info*", "/bank/out", false)),
+            (Kind::Transfer, "to-acme", route("/shared", "a-*", "/acme/out", false)),
+            (Kind::Transfer, "to-bank", route("/shared", "b-*", "/bank/out", false)),
             (Kind::Administrator, "owner", json!({"role": "owner"})),
             (Kind::Administrator, "olga", json!({"role": "operator"})),
             (Kind::Administrator, "clerk", json!({"role": "operator", "file_content": true})),
@@ -212,6 +382,7 @@ mod tests {
         let access = match words[1] {
             "inspects" => FileAccess::Inspect,
             "reads" => FileAccess::Content,
+            "uploads" => FileAccess::Upload,
             "deletes" => FileAccess::Delete,
             _ => FileAccess::Move {
                 to: &to,
@@ -223,7 +394,10 @@ mod tests {
 
     #[test]
     fn file_operations_cross_no_boundary() {
-        use FileRefusal::{Approval, DisabledPartner, NoPermission, OtherPartner, OutsideTenants, Restricted};
+        use FileRefusal::{
+            Approval, AwaitsRelease, BypassesRelease, DisabledPartner, NoPermission, OtherPartner, OutsideTenants,
+            Restricted, SourceAlias,
+        };
 
         // Each request has its refusal while approval is off, and while it is on.
         let cases = [
@@ -253,6 +427,59 @@ mod tests {
             ("root moves /erp/a /pay/a", Some(OtherPartner), Some(OtherPartner)),
             ("root moves /own/a /pay/a acme", Some(OtherPartner), Some(OtherPartner)),
             ("root moves /erp/a /acme/a acme", None, None),
+            (
+                "root moves /bank/pay/PO1 /bank/paid/PO1",
+                Some(AwaitsRelease),
+                Some(AwaitsRelease),
+            ),
+            (
+                "olga moves alias:/bank/pay/x /bank/x",
+                Some(AwaitsRelease),
+                Some(AwaitsRelease),
+            ),
+            (
+                "olga moves /bank/pay/PO1 /bank/pay/PO2",
+                Some(AwaitsRelease),
+                Some(AwaitsRelease),
+            ),
+            (
+                "olga moves /bank/pay/x /bank/pay/info",
+                Some(AwaitsRelease),
+                Some(AwaitsRelease),
+            ),
+            ("olga moves /bank/pay/x /bank/pay/PO1", None, None),
+            ("olga moves /bank/x /bank/pay/PO1", None, None),
+            ("olga moves /bank/paid/a /bank/paid/b", None, None),
+            (
+                "olga moves /bank/x /bank/paid/x",
+                Some(BypassesRelease),
+                Some(BypassesRelease),
+            ),
+            (
+                "root uploads /bank/paid/x",
+                Some(BypassesRelease),
+                Some(BypassesRelease),
+            ),
+            ("root uploads alias:/bank/pay/PO1", Some(SourceAlias), Some(SourceAlias)),
+            ("root moves /bank/x /bank/PAY/PO1", Some(SourceAlias), Some(SourceAlias)),
+            ("clerk uploads /bank/pay/PO1", None, Some(Approval)),
+            ("olga moves /shared/a-1 /shared/a-2", None, None),
+            (
+                "olga moves /shared/a-1 /shared/b-1",
+                Some(NoPermission),
+                Some(NoPermission),
+            ),
+            (
+                "olga moves /shared/x /shared/b-1",
+                Some(NoPermission),
+                Some(NoPermission),
+            ),
+            ("clerk moves /shared/x /shared/b-1", None, Some(Approval)),
+            (
+                "root moves /shared/a-1 /shared/b-1",
+                Some(OtherPartner),
+                Some(OtherPartner),
+            ),
             ("olga deletes vault:/a", Some(Restricted), Some(Restricted)),
             ("olga inspects /vault/a", Some(Restricted), Some(Restricted)),
             ("clerk moves /own/a /vault/a", Some(Restricted), Some(Restricted)),

@@ -1,6 +1,7 @@
 //! Decides which held files an administrator may release. `attempt::release` holds them.
 
 use argosy_api::transfers::{FileAction, FileState, HeldFile, MAX_FILES, ReleaseRequest, TransferError};
+use argosy_model::catalog::StoragePath;
 use argosy_model::catalog::tables::change_requests::{ADMINISTRATOR_SENDER, Person};
 use tokio::sync::oneshot;
 
@@ -131,6 +132,18 @@ impl TransferRun {
 
             // Whoever gives a file the name or the folder that the transfer selects has sent it too.
             senders.extend(tracked.renamed_by.map(|name| format!("{ADMINISTRATOR_SENDER}{name}")));
+        }
+
+        // A file that has arrived through another storage with the same root is tracked under that storage.
+        if senders.is_empty() {
+            let location = StoragePath::new(config.source_storage(), &row.file.path);
+            let storages = Vec::from_iter(view.overlapping_storages(&location.storage));
+
+            for storage in storages {
+                let alias = StoragePath::new(&storage, &location.path);
+                let placed = self.node.tracker.find(&alias).await;
+                senders.extend(placed.and_then(|placed| placed.tracking.sender));
+            }
         }
 
         Ok(senders.iter().any(|sender| person.may_have_sent(&view, sender)))

@@ -264,7 +264,7 @@ async fn upload(
     let mut file = describe(&call, location.clone(), None);
 
     let result = async {
-        authorize(&call, &file, FileAccess::Content).await?;
+        authorize(&call, &file, FileAccess::Upload).await?;
 
         let (content, size) = receive(call.take_content())?;
         let upload = FileUpload {
