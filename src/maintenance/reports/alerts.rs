@@ -139,6 +139,9 @@ impl Wording<'_> {
             Cause::Unmatched => format!("No transfer takes {of_party}"),
             Cause::Incomplete => format!("{of_party} {} for a marker or a batch", verb("waits", "wait")),
             Cause::Interrupted => format!("{} did not finish uploading {files}", self.actor()),
+            Cause::TemporaryName if subject.kind == Kind::Storage => {
+                format!("An administrator left {of_party} under a temporary name")
+            }
             Cause::TemporaryName => format!("{} left {files} under a temporary name", self.actor()),
             Cause::LoginFailed => format!("{} cannot log in", self.actor()),
             Cause::Held => format!("{of_party} {} to be released", verb("waits", "wait")),

@@ -82,6 +82,8 @@ pub struct Failure {
     started: UnixMillis,
     /// Whether the cause would have affected any file.
     is_general: bool,
+    /// The folder to which a repetition must go. `None` if it is unknown, or may have been the cause.
+    folder: Option<StoragePath>,
     /// The key of the event on this node.
     event: i64,
 }
@@ -143,6 +145,10 @@ fn classify(operation: &FileOperation, code: ReasonCode) -> Option<FailureKind> 
     }
 }
 
+fn folder_of(location: &StoragePath) -> Option<StoragePath> {
+    Some(StoragePath::new(&location.storage, &location.path.parent()?))
+}
+
 impl Failure {
     /// Returns the failure that an event reports. Except for an infection, it must be that of a partner.
     fn of(RecordedEvent { event, attribution }: &RecordedEvent, time: UnixMillis, key: i64) -> Option<Self> {
@@ -162,6 +168,7 @@ impl Failure {
             is_attributed: true,
             started: time,
             is_general: false,
+            folder: None,
             event: key,
         };
 
@@ -223,6 +230,10 @@ impl Failure {
             self.started = self.time - Duration::from_micros(operation.duration_us);
         }
 
+        if !matches!(operation.outcome.code(), ReasonCode::Permission | ReasonCode::NotFound) {
+            self.folder = self.location.as_ref().and_then(folder_of);
+        }
+
         // Nothing tells which file a random name was for.
         self.is_general = is_general(operation.outcome.code()) || FinalName::of(&self.name).as_str().is_empty();
         self
@@ -233,7 +244,22 @@ impl Failure {
             FailureKind::Upload | FailureKind::Interruption => FinalName::of(&self.name).as_str().to_owned(),
             _ => self.name.clone(),
         };
-        (self.kind, name)
+
+        match self.location.as_ref().and_then(folder_of) {
+            Some(folder) => (self.kind, format!("{folder}/{name}")),
+            None => (self.kind, name),
+        }
+    }
+
+    /// Returns whether the file `id` was uploaded or moved to a folder in which it can be a repetition.
+    fn shares_folder_with(&self, db: &Connection, id: &str) -> Result<bool, IndexError> {
+        if self.folder.is_none() {
+            return Ok(true);
+        }
+
+        let placements: Vec<Placement> = select(db, "SELECT body FROM copies WHERE file = ?", [id])?;
+        let mut copies = placements.iter().map(|placed| &placed.copy);
+        Ok(copies.any(|copy| copy.role == LocationRole::Uploaded && folder_of(&copy.location) == self.folder))
     }
 
     /// Combines two failures that have the same key.
@@ -287,13 +313,19 @@ impl Failure {
                 terms.add("viewer", account.to_string().as_bytes());
                 terms.add_ngrams(prefix);
             });
-            let sql = "SELECT body FROM file_terms CROSS JOIN files ON key = file_terms.rowid
+            let sql = "SELECT id FROM file_terms CROSS JOIN files ON key = file_terms.rowid
                        WHERE file_terms.rowid >= ? AND file_terms MATCH ? ORDER BY file_terms.rowid DESC LIMIT ?";
-            let rows: Vec<FileRow> = select(db, sql, params![first_key, query, MAX_CANDIDATES])?;
+            let mut statement = db.prepare_cached(sql)?;
+            let ids = statement.query_map(params![first_key, query, MAX_CANDIDATES], |row| row.get::<_, String>(0))?;
 
-            for accepted in rows.iter().filter_map(FileRow::accepted) {
+            for id in ids {
+                let id = id?;
+                let row = FileRow::load(db, &id)?.unwrap_or_default();
+                let Some(accepted) = row.accepted() else { continue };
+
                 let mut names = accepted.names.iter();
-                if accepted.sender_id == account && names.any(|name| wanted.is_repeated_by(&FinalName::of(name))) {
+                let has_name = names.any(|name| wanted.is_repeated_by(&FinalName::of(name)));
+                if accepted.sender_id == account && has_name && self.shares_folder_with(db, &id)? {
                     times.push(accepted.time);
                 }
             }

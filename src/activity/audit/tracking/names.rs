@@ -44,12 +44,16 @@ impl FinalName {
 
     /// Returns whether an upload of `later` can be another attempt to send the same file.
     pub fn is_repeated_by(&self, later: &Self) -> bool {
+        if !self.is_from_temporary {
+            return self.text == later.text;
+        }
+
         let suffix = self.text.strip_prefix(later.text.as_str());
         let is_same = suffix.is_some_and(|suffix| suffix.is_empty() || suffix.starts_with(SEPARATORS));
 
         // Scripts also replace the extension, as in `orders.tmp` for `orders.csv`.
         let stem = later.text.rsplit_once('.').map(|(stem, _)| stem);
-        is_same || self.is_from_temporary && stem == Some(self.text.as_str())
+        is_same || stem == Some(self.text.as_str())
     }
 
     pub(super) fn as_str(&self) -> &str {
@@ -59,7 +63,8 @@ impl FinalName {
     /// Returns texts of which the name of any repetition contains one, the longest first.
     pub(super) fn prefixes(&self) -> impl Iterator<Item = &str> {
         let shorter = self.text.rmatch_indices(SEPARATORS).map(|(end, _)| &self.text[..end]);
-        std::iter::once(self.text.as_str()).chain(shorter)
+        let count = if self.is_from_temporary { usize::MAX } else { 0 };
+        std::iter::once(self.text.as_str()).chain(shorter.take(count))
     }
 }
 
@@ -67,7 +72,8 @@ impl FinalName {
 pub(super) fn is_auxiliary(name: &str) -> bool {
     const NAMES: [&str; 4] = [".ds_store", "thumbs.db", "ehthumbs.db", "desktop.ini"];
     const PREFIXES: [&str; 2] = ["._", "~$"];
-    const TESTS: [&str; 5] = [
+    const TESTS: [&str; 6] = [
+        "awsprogrammaticaccesstestobject",
         "writetest",
         "testwrite",
         "accesstest",
@@ -77,10 +83,16 @@ pub(super) fn is_auxiliary(name: &str) -> bool {
 
     let name = name.to_lowercase();
     let is_hidden = name.starts_with('.') && !TemporaryNames::default().contains(name.as_bytes());
-    let letters = name.replace(['-', '_'], "");
+
+    // The name of a test can have separators, a number and an extension, as in `write_test-1.txt`.
+    let stem = name.split('.').next().unwrap_or_default();
+    let letters = stem.replace(
+        |character: char| character.is_ascii_digit() || "-_".contains(character),
+        "",
+    );
 
     is_hidden
         || NAMES.contains(&name.as_str())
         || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        || TESTS.iter().any(|test| letters.contains(test))
+        || TESTS.contains(&letters.as_str())
 }

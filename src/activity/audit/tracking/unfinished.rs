@@ -114,12 +114,15 @@ pub(super) fn update_stored(db: &Connection, id: &str, row: &FileRow) -> Result<
     // An empty file is a placeholder or a lock.
     let copy = &placed.copy;
     let is_upload = copy.role == LocationRole::Uploaded && copy.size > 0;
-    if let Some(sender) = placed.tracking.sender_id
+    let account = placed.tracking.sender_id.map(|id| id.to_string());
+
+    // An administrator has no ID.
+    if let Some(sender) = account.or_else(|| placed.tracking.sender.clone())
         && is_upload
         && !is_auxiliary(&name_of(&copy.location.path))
     {
         db.prepare_cached("INSERT INTO stored_files VALUES (?, ?, ?, ?)")?
-            .execute(params![id, sender.to_string(), copy.since.0, encode(&placed)?])?;
+            .execute(params![id, sender, copy.since.0, encode(&placed)?])?;
     }
     Ok(())
 }

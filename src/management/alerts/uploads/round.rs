@@ -103,19 +103,13 @@ impl<'a> Round<'a> {
             }
         }
 
-        let is_same_sender = |left: &Placement, right: &Placement| left.tracking.sender_id == right.tracking.sender_id;
-        for files in unfinished.stored.chunk_by(is_same_sender) {
-            let tracking = &files[0].tracking;
-            let name = tracking.sender.as_deref().and_then(|name| Name::parse(name).ok());
-            let Some(subject) = name.and_then(|name| self.watched_account(&name, tracking.sender_id)) else {
-                continue;
-            };
-
-            for placed in files {
-                let location = &placed.copy.location;
-                if self.is_temporary(location) && !not_renamed.contains(&location) {
-                    findings.extend(self.of_placement(Cause::TemporaryName, &subject, placed, self.delay()));
-                }
+        for placed in &unfinished.stored {
+            let location = &placed.copy.location;
+            if self.is_temporary(location)
+                && !not_renamed.contains(&location)
+                && let Some(subject) = self.subject_of_stored(placed)
+            {
+                findings.extend(self.of_placement(Cause::TemporaryName, &subject, placed, self.delay()));
             }
         }
 
@@ -158,6 +152,26 @@ impl<'a> Round<'a> {
     fn watched_account(&self, name: &Name, expected_id: Option<ObjectId>) -> Option<Subject> {
         let subject = self.subject(&ObjectKey::new(Kind::Account, name), expected_id);
         subject.filter(|subject| subject.is_watched)
+    }
+
+    /// Returns the partner's account that has uploaded `placed`, or the storage if an administrator has put it into a
+    /// partner's folder. The partner's contacts get no mail about the latter.
+    fn subject_of_stored(&self, placed: &Placement) -> Option<Subject> {
+        let tracking = &placed.tracking;
+        if tracking.administrator().is_none() {
+            let name = Name::parse(tracking.sender.as_deref()?).ok()?;
+            return self.watched_account(&name, Some(tracking.sender_id?));
+        }
+
+        let location = &placed.copy.location;
+        let partner = self.view.partner_at(location)?;
+        let storage = self.subject(&ObjectKey::new(Kind::Storage, &location.storage), None)?;
+
+        partner.spec.enabled.then(|| Subject {
+            partner: Some(partner.name.clone()),
+            is_watched: true,
+            ..storage
+        })
     }
 
     fn is_temporary(&self, location: &StoragePath) -> bool {

@@ -49,6 +49,7 @@ fn event(who: &str, number: usize, step: &str) -> Value {
     let fields = match verb {
         "arrive" => json!({"event": "file-arrived", "via": "upload", "tracking_id": refused}),
         "store" => json!({"event": "upload-stored"}),
+        "admin-store" => json!({"event": "upload-stored", "sender": "administrator:ann", "sender_id": null}),
         "reserve" => json!({"event": "upload-stored", "size": 0}),
         "rename" => json!({"event": "renamed", "target": stored(option), "target_storage_path": stored(option)}),
         "renamed" => json!({"event": "file-arrived", "via": "rename", "path": stored(option),
@@ -153,7 +154,7 @@ impl Fixture {
             let path = step.split(':').nth(1).unwrap_or_default();
             let path = self.folder.path().join("files").join(who).join(path);
 
-            if step.starts_with("store:") || step.starts_with("reserve:") || step.starts_with("deliver:") {
+            if step.contains("store:") || step.starts_with("reserve:") || step.starts_with("deliver:") {
                 std::fs::create_dir_all(path.parent().unwrap()).unwrap();
                 std::fs::write(&path, "12345").unwrap();
             }
@@ -232,6 +233,12 @@ const CASES: &[(&str, &str)] = &[
     ("no-open:a.csv arrive:in/A.CSV", ""),
     ("no-open:a.csv arrive:in/b.csv arrive:in/a.csv.done", "refused"),
     ("arrive:in/a.csv no-open:in/a.csv", "refused"),
+    ("no-close:in/de/a.csv:limit arrive:in/fr/a.csv", "refused"),
+    ("no-close:in/de/a.csv:limit no-close:in/fr/a.csv:limit arrive:in/fr/a.csv", "refused"),
+    ("no-close:in/de/a.csv:limit arrive:in/de/a.csv", ""),
+    ("no-open:In/a.csv:not-found arrive:in/a.csv", ""),
+    ("no-open:in/a.zip.001 no-open:in/a-2027-01-03 arrive:in/a.zip arrive:in/a", "refused refused"),
+    ("no-open:in/latest-write-offs.csv no-open:in/test-write-offs.csv", "refused refused"),
     ("no-close:in/a.csv:quota arrive:in/b.csv", ""),
     ("arrive:in/b.csv no-close:in/a.csv:storage-full", "refused"),
     ("no-open:a.csv change", "refused"),
@@ -253,10 +260,11 @@ const CASES: &[(&str, &str)] = &[
     ("arrive:in/a.csv late-abort:in/a.csv", ""),
     ("no-close:in/a.csv:conflict arrive:in/a.csv", ""),
     ("abort:in/a.csv.0123abcd.partial abort:in/a.csv.4567abcd.partial", "interrupted"),
-    ("abort:in/a.csv.0123abcd.partial abort:in/.in.a.csv abort:in/a.tmp abort:in/a.csv-4fQx81Zk arrive:in/a.csv", ""),
+    ("abort:in/a.csv.0123abcd.partial abort:in/.in.a.csv abort:in/a.tmp arrive:in/a.csv", ""),
     ("abort:in/.goutputstream-X1Y2Z3 arrive:in/a.csv", ""),
 
     ("store:in/a.part", "temporary-name"),
+    ("admin-store:in/a.part", "temporary-name"),
     ("abort:in/a.part store:in/a.part", "temporary-name"),
     ("store:in/a.part rename:in/a.part:in/a renamed:in/a.part:in/a", ""),
     ("store:in/a.part delete:in/a.part", ""),
