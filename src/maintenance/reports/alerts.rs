@@ -32,7 +32,7 @@ pub fn explain(view: &View, id: &str, alert: &Alert, files: Files<'_>) -> Explan
     let mut next = wording.next().to_owned();
     let mut next_at = None;
     if alert.retry_at.is_some() {
-        next = "So that the login is not locked, it is not tried again until you change or test it, or".to_owned();
+        next = "To avoid a lockout, Argosy tries this credential again only".to_owned();
         next_at = alert.retry_at;
     } else if is_waiting && alert.opens_at.is_some() {
         next = "Unless this ends by itself, it needs a person".to_owned();
@@ -41,7 +41,8 @@ pub fn explain(view: &View, id: &str, alert: &Alert, files: Files<'_>) -> Explan
 
     // An error about a file can contain its name.
     let hides_detail = matches!(files, Files::Counted) && !alert.cause.is_outage();
-    let has_detail = !alert.detail.detail.is_empty() && !hides_detail;
+    let repeats_summary = alert.cause == Cause::Held;
+    let has_detail = !alert.detail.detail.is_empty() && !hides_detail && !repeats_summary;
 
     Explanation {
         cause: Some(alert.cause),

@@ -80,6 +80,8 @@ struct Walk {
     revision: Option<u64>,
     /// When that state began, or the end of the period if that is earlier.
     time: UnixMillis,
+    /// When that state began, even if that is after the period.
+    began: Option<UnixMillis>,
     /// The records of that revision that concern access.
     records: Vec<Record>,
     /// The objects that have changed since the users were last examined. `None` until they first are.
@@ -113,6 +115,7 @@ impl Walk {
         Self {
             is_done: period.is_empty(),
             time: period.end,
+            began: None,
             selection,
             period,
             view,
@@ -174,6 +177,7 @@ impl Walk {
 
         self.revision = Some(revision);
         // The times are from the clocks of different nodes, but the revisions are in order.
+        self.began = Some(self.began.map_or(at, |later| later.min(at)));
         self.time = until.min(at).max(self.period.start);
         if self.time < self.period.end {
             self.examine_users(until);
@@ -184,8 +188,13 @@ impl Walk {
     }
 
     fn stop_at_oldest_change(&mut self) {
-        self.gaps.push(history_gap("the history of changes", self.time));
+        self.gaps.push(self.history_gap("the history of changes"));
         self.is_done = true;
+    }
+
+    fn history_gap(&self, history: &str) -> String {
+        let start = self.began.unwrap_or(self.time);
+        format!("{history} has nothing from before {}", format_time(start))
     }
 
     fn mark_changed(&mut self, key: ObjectKey) {
@@ -203,7 +212,7 @@ impl Walk {
             }
 
             let history = format!("the history of tenant `{tenant}`");
-            self.gaps.push(history_gap(&history, self.time));
+            self.gaps.push(self.history_gap(&history));
             self.mark_changed(ObjectKey::new(Kind::Tenant, &tenant));
             self.omitted.insert(tenant);
         }
@@ -292,10 +301,6 @@ impl Walk {
         self.spans.sort();
         (self.spans, self.gaps)
     }
-}
-
-fn history_gap(history: &str, start: UnixMillis) -> String {
-    format!("{history} has nothing from before {}", format_time(start))
 }
 
 /// Returns whether the users that depend on the object of `record` must be examined again. A storage can have all of them.

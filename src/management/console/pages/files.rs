@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use argosy_api::alerts::Cause;
 use argosy_api::files::{
     AccountFilter, Delivery, DueTime, DueTimes, GetFile, ListDeadlines, ListFiles, LocationRole, Period, ResendFiles,
     ResendSelection, Resends, TrackedFile, TrackedFiles, TrackingFilter, TrackingState,
@@ -174,6 +175,12 @@ impl Resending {
         if let Some(obstacle) = self.route_obstacle(delivery) {
             return Some(obstacle);
         }
+
+        let cause = file.explanation.as_ref().and_then(|explanation| explanation.cause);
+        if cause == Some(Cause::Held) && delivery.state == TrackingState::Waiting {
+            return Some(Obstacle::Waiting);
+        }
+
         // After a failed attempt, a request starts the next one at once.
         if delivery.state == TrackingState::Waiting && delivery.reason.is_none() {
             return Some(Obstacle::Waiting);

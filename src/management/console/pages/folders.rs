@@ -298,13 +298,22 @@ async fn submit(ctx: &Context, file: &StoragePath) -> Result {
             path: to.path,
         },
     };
-    Ok(finish(ctx, &ctx.call(operation).await?, done))
+    let moved = ctx.call(operation).await?;
+
+    if form.get("operation") == "rename" && moved.pending.is_empty() {
+        return Ok(finish(ctx, &moved, format!("{done}, but no transfer takes that name")));
+    }
+    Ok(finish(ctx, &moved, done))
 }
 
 /// Goes to `back`, or else to the tracked file or its folder, and says what was `done`.
 fn finish(ctx: &Context, file: &ChangedFile, mut done: String) -> Response {
     for transfer in &file.pending {
         done.push_str(&format!(". Transfer {transfer} takes it"));
+    }
+
+    if ctx.form.get("operation") == "rename" && !file.pending.is_empty() {
+        done.push_str(". Any alert about the old name ends within seconds");
     }
 
     let next = match &file.tracking_id {

@@ -20,6 +20,9 @@ use argosy_util::error::Message;
 use crate::request::dispatch::Call;
 use crate::security::tenants::redact_file;
 
+/// The reason that tracking gives a delivery from `transfer-held` until its release. No other field shows that state.
+const HELD_REASON: &str = "the file waits to be released";
+
 /// Prepares files for the caller: removes what belongs to other tenants, and explains those that are not done.
 pub(crate) fn present(call: &Call, files: &mut [TrackedFile]) {
     let reader = super::reader(call);
@@ -52,6 +55,10 @@ struct Pending<'a> {
 impl Pending<'_> {
     fn transfer_key(&self) -> ObjectKey {
         ObjectKey::new(Kind::Transfer, &self.transfer.name)
+    }
+
+    fn is_held(&self) -> bool {
+        self.transfer.spec.require_release && self.delivery.reason.as_deref() == Some(HELD_REASON)
     }
 
     fn place(&self) -> Place<'_> {
@@ -164,6 +171,11 @@ impl<'a> Explainer<'a> {
             if place.reason.is_some() || !alert.files.first().is_some_and(|first| place.is(first)) {
                 explanation.detail = place.reason.map(str::to_owned);
             }
+        }
+
+        // The reason would repeat the summary.
+        if alert.cause == Cause::Held {
+            explanation.detail = None;
         }
 
         if alert.state() == AlertState::Dismissed {
@@ -330,7 +342,21 @@ impl<'a> Explainer<'a> {
             .or(sender)
     }
 
-    /// Explains a waiting delivery by an alert.
+    /// Explains a delivery that waits to be released, even if its alert has not begun yet.
+    fn held(&self, pending: &Pending<'_>) -> Explanation {
+        let place = pending.place();
+        if let Some(explanation) = self.by_alert(&place, &[Cause::Held], &[pending.transfer_key()]) {
+            return explanation;
+        }
+
+        let next = "Nothing is sent until an administrator other than the sender releases it";
+        Explanation {
+            cause: Some(Cause::Held),
+            ..waiting("The file waits to be released", next, place.since)
+        }
+    }
+
+    /// Explains a waiting delivery by its hold or by an alert.
     fn troubled(&self, pending: &Pending<'_>) -> Option<Explanation> {
         let place = pending.place();
         let transfer = pending.transfer;
@@ -339,6 +365,10 @@ impl<'a> Explainer<'a> {
         let untaken = [Cause::Held, Cause::Incomplete, Cause::Unmatched, Cause::TemporaryName];
         if let Some(explanation) = self.by_alert(&place, &untaken, &[]) {
             return Some(explanation);
+        }
+
+        if pending.is_held() {
+            return Some(self.held(pending));
         }
 
         let outage = self.alerts.iter().find(|(_, alert)| {

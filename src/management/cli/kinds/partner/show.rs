@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use argosy_api::alerts::AlertState;
 use argosy_api::files::TrackedFile;
 use argosy_api::objects::Object;
-use argosy_api::partners::{GetPartnerStatus, ListPartnerHealth, PartnerActivity, PartnerStatus};
+use argosy_api::partners::{GetPartnerStatus, ListPartnerHealth, PartnerActivity, PartnerHealth, PartnerStatus};
 use argosy_events::prose::format_time;
 use argosy_model::catalog::{Kind, Partner};
 use argosy_model::ids::Name;
@@ -46,8 +47,21 @@ fn section(heading: &str, lines: Vec<String>) -> String {
     format!("\n{heading}:\n{}", String::from_iter(lines))
 }
 
+/// Returns how many alerts need attention, or else the health as a sentence.
+fn health_summary(status: &PartnerStatus) -> String {
+    let health = status.health;
+    let is_enabled = health != PartnerHealth::Disabled;
+    let open = status.alerts.iter().filter(|alert| alert.state == AlertState::Open);
+
+    match open.count() {
+        1 if is_enabled => "1 alert needs attention.".to_owned(),
+        count @ 2.. if is_enabled => format!("{count} alerts need attention."),
+        _ => health.verdict().to_owned(),
+    }
+}
+
 fn describe(name: &Name, mut object: Value, status: &PartnerStatus) -> String {
-    let mut text = format!("{name}: {}. {}\n", status.health, status.health.verdict());
+    let mut text = format!("{name}: {}. {}\n", status.health, health_summary(status));
     if let Some(end) = status.pause {
         text += &format!("Paused {}.\n", crate::pause::describe(end));
     }

@@ -129,6 +129,11 @@ pub fn any_open(panels: &[Panel]) -> bool {
     panels.iter().any(|panel| !panel.is_waiting)
 }
 
+/// Returns the number of `panels` whose alerts need a person.
+pub fn count_open(panels: &[Panel]) -> usize {
+    panels.iter().filter(|panel| !panel.is_waiting).count()
+}
+
 /// Returns the links to the partner, the subject and the only file of an alert, except one to the requested page.
 fn links(ctx: &Context, alert: &Alert, only_file: Option<&AlertFile>) -> Vec<Link> {
     let partner = alert.partner.as_ref().map(|name| ObjectKey::new(Kind::Partner, name));

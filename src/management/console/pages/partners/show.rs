@@ -10,7 +10,7 @@ use argosy_model::catalog::{As2Settings, Contact, ObjectKey, Partner, StorageFol
 
 use crate::html::label;
 use crate::navigation::{form_url, object_url};
-use crate::pages::alerts::Panel;
+use crate::pages::alerts::{Panel, count_open};
 use crate::places::{Labels, Places};
 use crate::prelude::*;
 
@@ -34,6 +34,17 @@ pub(super) fn health_label(health: &PartnerHealth) -> String {
     match health {
         PartnerHealth::Unused => "Not used yet".to_owned(),
         other => label(other),
+    }
+}
+
+/// Returns how many alerts need attention, or else the health as a sentence.
+fn health_summary(health: &PartnerHealth, alerts: &[Panel]) -> String {
+    let is_enabled = *health != PartnerHealth::Disabled;
+
+    match count_open(alerts) {
+        1 if is_enabled => "1 alert needs attention.".to_owned(),
+        count @ 2.. if is_enabled => format!("{count} alerts need attention."),
+        _ => health.verdict().to_owned(),
     }
 }
 
