@@ -71,8 +71,9 @@ fn summaries_are_one_imperative_line() {
     for command in &descendants(&root)[1..] {
         let summary = command.get_about().unwrap().to_string();
         let verb = summary.split(' ').next().unwrap();
+        let is_third_person = verb.ends_with('s') && !verb.ends_with("ss");
         let is_imperative =
-            verb.starts_with(char::is_uppercase) && !verb.ends_with('s') && !["A", "An", "The"].contains(&verb);
+            verb.starts_with(char::is_uppercase) && !is_third_person && !["A", "An", "The"].contains(&verb);
         assert!(
             is_imperative && summary.len() <= 80,
             "{}: {summary}",
