@@ -38,6 +38,7 @@ fn failed_files_can_be_listed_retried_and_skipped() {
     fixture.await_status(0, |status| status["failed"] == 2 && status["completed"] == 1);
     assert_eq!(fixture.await_events("transfer-failed", 2)[0]["attempts"], 2);
     assert_eq!(fs::read(out.join("retried")).unwrap(), b"old");
+    fixture.await_status(0, |status| status["alerts"][0]["state"] == "open");
     let health = cluster.cli(0, &["status"], b"").combined();
     assert!(health.contains(&fixture.name), "{health}");
 

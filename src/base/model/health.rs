@@ -254,7 +254,15 @@ pub struct Explanation {
     /// The error in full.
     pub detail: Option<String>,
     /// What can be done, the most likely remedy first.
+    #[serde(deserialize_with = "known_remedies")]
     pub remedies: Vec<Remedy>,
+}
+
+/// Leaves out the remedies for kinds of a later release, which this one could not offer.
+fn known_remedies<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Remedy>, D::Error> {
+    let all = Vec::<serde_json::Value>::deserialize(deserializer)?;
+    let known = all.into_iter().filter_map(|remedy| serde_json::from_value(remedy).ok());
+    Ok(known.collect())
 }
 
 /// Something that an administrator can do about a cause.

@@ -6,6 +6,8 @@ use argosy_model::catalog::TemporaryNames;
 const SEPARATORS: [char; 2] = ['.', '-'];
 /// Length of the hash that rclone puts before `.partial`.
 const RCLONE_HASH_BYTES: usize = 8;
+/// Minimum length of a word after an extension that counts as random.
+const MIN_RANDOM_BYTES: usize = 8;
 
 /// The name under which a file is meant to arrive, as far as the name of an upload shows it.
 #[derive(Debug, Clone)]
@@ -20,9 +22,10 @@ impl FinalName {
     pub fn of(name: &str) -> Self {
         let name = name.to_lowercase();
         if !TemporaryNames::default().contains(name.as_bytes()) {
+            let start = without_random_suffix(&name);
             return Self {
-                text: name,
-                is_from_temporary: false,
+                text: start.unwrap_or(&name).to_owned(),
+                is_from_temporary: start.is_some(),
             };
         }
 
@@ -68,6 +71,24 @@ impl FinalName {
     }
 }
 
+/// Returns `name` without the UUID or the random word that a client has put after its extension, if it has one.
+fn without_random_suffix(name: &str) -> Option<&str> {
+    let is_uuid = |text: &str| {
+        let is_hexadecimal = text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
+        is_hexadecimal && text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+    };
+    let is_random_word = |text: &str| {
+        let has_letter = text.bytes().any(|byte| byte.is_ascii_alphabetic());
+        text.len() >= MIN_RANDOM_BYTES && has_letter && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    };
+
+    name.match_indices(SEPARATORS).find_map(|(end, _)| {
+        let start = &name[..end];
+        let suffix = &name[end + 1..];
+        (start.contains('.') && (is_uuid(suffix) || is_random_word(suffix))).then_some(start)
+    })
+}
+
 /// Returns whether clients create the file `name` for themselves: for metadata, as a lock, or to test their access.
 pub(super) fn is_auxiliary(name: &str) -> bool {
     const NAMES: [&str; 4] = [".ds_store", "thumbs.db", "ehthumbs.db", "desktop.ini"];
@@ -95,4 +116,23 @@ pub(super) fn is_auxiliary(name: &str) -> bool {
         || NAMES.contains(&name.as_str())
         || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         || TESTS.contains(&letters.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn random_suffix_belongs_to_one_attempt() {
+        for (failed, later, is_repeated) in [
+            ("order.csv.8e494bf7-7e41-4d3e-90ae-2ba155765c56", "order.csv", true),
+            ("order.csv-4fQx81Zk", "order.csv", true),
+            ("order-8e494bf7-7e41-4d3e-90ae-2ba155765c56", "order", false),
+            ("orders.zip.001", "orders.zip", false),
+            ("orders.csv.20300131", "orders.csv", false),
+        ] {
+            let repeats = FinalName::of(failed).is_repeated_by(&FinalName::of(later));
+            assert_eq!(repeats, is_repeated, "{failed}");
+        }
+    }
 }

@@ -106,11 +106,13 @@ impl Panel {
 
     /// Returns the start of the error, if the remedy depends on it, as on the filter that a name does not match.
     fn reason(&self) -> Option<String> {
-        if self.explanation.cause.is_some_and(Cause::is_outage) {
+        // The summary of a fault in the configuration is its error.
+        let is_summarized = |cause: Cause| cause.is_outage() || cause == Cause::Misconfigured;
+        if self.explanation.cause.is_some_and(is_summarized) {
             return None;
         }
-        let reason = html::cause(self.explanation.detail.as_ref()?);
-        (!reason.starts_with(&self.explanation.summary)).then_some(reason)
+
+        self.explanation.detail.as_ref().map(html::cause)
     }
 
     /// Returns the error, unless [`Self::reason`] has all of it.
