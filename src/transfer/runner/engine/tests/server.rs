@@ -143,7 +143,7 @@ impl Server {
 }
 
 fn text(path: &[u8]) -> String {
-    String::from_utf8_lossy(path).into_owned()
+    String::from_utf8(path.to_vec()).unwrap()
 }
 
 fn attributes(file: &File, missing_bytes: u64) -> RemoteAttributes {

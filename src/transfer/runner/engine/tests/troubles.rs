@@ -88,7 +88,8 @@ async fn outage_of_a_server_keeps_its_type_and_its_innermost_error() {
 
 #[tokio::test]
 async fn outage_survives_a_failover_and_repeats_no_step() {
-    let fields = json!({"destinations": [{"storage": "bank", "path": "/in"}], "steps": [{"type": "zip"}]});
+    let convert = json!({"type": "convert", "line_ending": "crlf"});
+    let fields = json!({"destinations": [{"storage": "bank", "path": "/in"}], "steps": [convert]});
     let (mut fixture, bank) = with_bank(fields, RemoteError::LoginRefused("wrong password".into()));
     let events = fixture.events.clone();
     let steps = || {
