@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use argosy_storage::testing::{Flavor, ObjectServer};
 use serde_json::{Value, json};
 
 use super::events::read_journal;
 use crate::support::administrator::words;
-use crate::support::{Administrator, Cluster, concurrent_guard, eventually, limits};
+use crate::support::{Administrator, Cluster, bucket, concurrent_guard, eventually, limits};
 
 const CONTENT: &str = "card-4111111111111111";
 
@@ -69,7 +70,7 @@ fn administrator_fixes_a_stuck_file_on_an_encrypted_storage() {
     let file = await_file(&cluster, "PO-1.csv", "delivered");
     assert_eq!(file["id"], id);
     assert_eq!(file["sender"], "administrator:fiona");
-    assert_eq!(file["renamed_by"], "anna");
+    assert_eq!(file["renamed_by"], json!(["anna"]));
 
     let download = format!("file download files:/finance/out/PO-1.csv {}", local("copy"));
     anna.assert_refused(&download, "`file_content`");
@@ -115,4 +116,29 @@ fn administrator_fixes_a_stuck_file_on_an_encrypted_storage() {
     let deliveries = journal.iter().filter(|line| line["event"] == "transfer-delivered");
     assert_eq!(deliveries.count(), 1);
     cluster.assert_no_panics();
+}
+
+#[test]
+fn files_of_a_bucket_can_be_handled() {
+    let _guard = concurrent_guard();
+    let files = ObjectServer::shared(Flavor::Minio).create_bucket("handled");
+    let cluster = bucket::start_cluster(1, &files.spec());
+    let run = |line: &str| cluster.cli(0, &words(line), b"");
+
+    let local = |name: &str| cluster.path(name).display().to_string();
+    fs::write(local("a.csv"), CONTENT).unwrap();
+    for line in [
+        format!("file upload {} bucket:/in/", local("a.csv")),
+        "file rename bucket:/in/a.csv b.csv".to_owned(),
+        "file move bucket:/in/b.csv bucket:/out/".to_owned(),
+        format!("file download bucket:/out/b.csv {}", local("copy")),
+        "file delete bucket:/out/b.csv --yes".to_owned(),
+    ] {
+        run(&line).assert_ok();
+    }
+
+    assert_eq!(fs::read_to_string(local("copy")).unwrap(), CONTENT);
+    for gone in ["in/a.csv", "in/b.csv", "out/b.csv"] {
+        run(&format!("file download bucket:/{gone} {}", local("gone"))).assert_failed();
+    }
 }

@@ -20,7 +20,9 @@ fn create_route(cluster: &Cluster) -> Account {
     }
 
     let folder = |name: &str| format!("/{}/{name}", account.name);
+    cluster.api(0).put("/api/v1/partners/acme", &json!({})).assert_ok();
     let transfer = json!({
+        "partner": "acme",
         "source": { "storage": "files", "path": folder("in"), "stable_for": "0s", "include": ["PO-*"] },
         "destinations": [{ "storage": "files", "path": folder("out") }],
         "trigger": { "interval": "200ms" },
@@ -95,7 +97,7 @@ fn stuck_file_is_renamed_from_the_overview() {
     console.wait_until("location.hash === '#rename' && document.readyState === 'complete'");
     console.evaluate(
         "(() => {
-            const input = document.querySelector('#rename input:not([type=hidden])');
+            const input = document.querySelector('#rename');
             input.value = 'PO-1.csv';
             input.form.requestSubmit();
         })()",

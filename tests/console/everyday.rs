@@ -125,8 +125,9 @@ fn dispatch_with_an_arrival_mail() {
         console.click_text(text);
     }
     console.wait_until("!location.pathname.endsWith('/new')");
+    let local = account.write_local_file(&cluster, "upload", b"a,b\n");
     Login::new(&cluster, &account, 0)
-        .python("upload_names.py", json!({"names": ["Orders.csv"]}))
+        .sftp(&format!("put {} Orders.csv", local.display()))
         .assert_ok();
     assert_eq!(mail.expect("recipients")["recipients"], json!(["ops@example.org"]));
     console.wait_for_text("1 delivered today");

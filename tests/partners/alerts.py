@@ -362,6 +362,20 @@ def send_to_subfolder(route):
     route.expected["today/" + route.name] = route.expected.pop(route.name)
 
 
+def send_to_missing_folder(route):
+    route.send(path="today/" + route.name, succeeds=False)
+
+
+def delete_transfer(route):
+    route.site.change("transfer delete --yes", route.transfer)
+    route.send()
+
+
+def move_source(route):
+    route.set_transfer("--from files:/partners/%s/inbox/new" % route.partner)
+    route.send()
+
+
 def interrupt_upload(route):
     url = "sftp://%s:%d/inbox/%s" % (OPTIONS.address, SFTP_PORT, route.name)
     command = ["curl", "-qsS", "--insecure", "--noproxy", "*", "--user", "%s:%s" % (route.partner, route.password),
@@ -446,6 +460,11 @@ def edit_and_send_again(flags, input=""):
     return repairs
 
 
+def create_transfer(route):
+    route.site.change("transfer create", route.transfer, "--from", "files:/partners/%s/inbox" % route.partner,
+                      "--to", "files:/received/" + route.partner, "--after", "delete")
+
+
 def rename_to_match(route):
     route.remedy("rename", NAME="PO-1.csv")
     route.expected["PO-1.csv"] = route.expected.pop(route.name)
@@ -510,6 +529,10 @@ CASES = [
     Case("filter-miss", Inbound, "unmatched", "PO-*", transfer_with("--include PO-*"), rename_to_match),
     Case("subfolder", Inbound, "unmatched", "in a subfolder", send_to_subfolder, edit("--recursive true")),
     Case("too-small", Inbound, "unmatched", "min_size", transfer_with("--min-size 1MiB"), edit("--min-size none")),
+    Case("deleted-transfer", Inbound, "unmatched", "was deleted", delete_transfer, create_transfer),
+    Case("moved-source", Inbound, "unmatched", "another source", move_source, lambda route: route.give_up("delete")),
+    Case("missing-folder", Inbound, "refused", "missing-folder.csv", send_to_missing_folder, Inbound.send,
+         has_file=False),
     Case("denied-name", Inbound, "refused", "are not allowed", account_with("--files-denied *.csv"),
          edit_and_send_again("--files-denied none")),
     Case("too-large", Inbound, "refused", "must not exceed", account_with("--max-upload-size 1KiB"),

@@ -167,7 +167,7 @@ pub struct FileDetails {
     /// The SHA-256 of the whole file in hexadecimal, if the setting `audit.hash_files` is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
-    /// How a file arrived: `upload`, `edit`, `rename`, `copy` or `link`.
+    /// How a file arrived, or was to arrive: `upload`, `edit`, `rename`, `copy` or `link`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub via: Option<ArrivalRoute>,
     /// The path from which an arrived file was renamed, copied or linked.

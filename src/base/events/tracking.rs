@@ -272,9 +272,9 @@ pub struct TrackedFile {
     pub deliveries: Vec<Delivery>,
     /// Up to 16 of the accounts that have downloaded all of it.
     pub downloads: Vec<Download>,
-    /// The administrator who has last renamed or moved it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub renamed_by: Option<String>,
+    /// The administrators who have renamed or moved it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub renamed_by: Vec<String>,
 }
 
 impl TrackedFile {
@@ -312,6 +312,9 @@ pub struct Delivery {
     pub state: TrackingState,
     /// Why the last attempt failed, or why the file was skipped.
     pub reason: Option<String>,
+    /// Whether it waits until an administrator releases it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_release: bool,
     /// When the state last changed.
     pub changed_at: UnixMillis,
     /// When the destination first got the file.

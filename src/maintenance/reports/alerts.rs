@@ -35,7 +35,7 @@ pub fn explain(view: &View, id: &str, alert: &Alert, files: Files<'_>) -> Explan
         next = "To avoid a lockout, Argosy tries this credential again only".to_owned();
         next_at = alert.retry_at;
     } else if is_waiting && alert.opens_at.is_some() {
-        next = "Unless this ends by itself, it needs a person".to_owned();
+        next = "If this continues, it needs a person".to_owned();
         next_at = alert.opens_at;
     }
 
@@ -172,6 +172,9 @@ impl Wording<'_> {
             Cause::Misconfigured => "This ends when the configuration is corrected",
             Cause::Infected => "Nothing was stored; tell the sender",
             Cause::Refused | Cause::Interrupted => "This ends when the sender uploads again",
+            Cause::Unmatched if self.alert.subject.kind == Kind::Partner => {
+                "Nothing moves until a transfer has this folder as its source, or the file is moved"
+            }
             Cause::Unmatched => "Nothing moves until the name or the filter is changed",
             Cause::Incomplete => "Nothing moves until the missing files arrive",
             Cause::TemporaryName => "Nothing moves until the name is changed; the content may be incomplete",
@@ -194,6 +197,7 @@ impl Wording<'_> {
             Cause::Misconfigured | Cause::Refused | Cause::LoginFailed => {
                 vec![self.edit(&format!("Edit the {}", self.alert.subject.kind))]
             }
+            Cause::Unmatched if self.alert.subject.kind == Kind::Partner => vec![self.delete()],
             Cause::Unmatched => vec![self.rename(), self.edit("Change the filter"), self.delete()],
             Cause::TemporaryName => vec![self.rename(), self.delete()],
             Cause::Incomplete | Cause::Uncollected => vec![self.delete()],

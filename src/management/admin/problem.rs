@@ -69,9 +69,11 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
         }
         Rejection::Invalid(
             Violation::AccountOfOtherPartner { .. }
+            | Violation::AccountOfDeletedPartner { .. }
             | Violation::FolderOfOtherPartner { .. }
             | Violation::PartnersCompete { .. }
-            | Violation::ClearTextExposed { .. },
+            | Violation::ClearTextExposed { .. }
+            | Violation::HeldFilesExposed { .. },
         ) => problem(ProblemCode::FilesExposed),
         Rejection::Invalid(_) => problem(ProblemCode::Invalid),
     };

@@ -32,7 +32,7 @@ pub struct Symptom {
     pub transfer: Option<Name>,
     /// When it happened, which must be the same whenever it is observed. `None` for a condition, such as an outage.
     pub time: Option<UnixMillis>,
-    /// How long after that it needs a person. `None` if it never does by itself, as for a file that is being retried.
+    /// How long after that it needs a person. `None` if time alone never has that effect, as for a file that is being retried.
     pub delay: Option<Duration>,
     /// The error.
     pub detail: Message,

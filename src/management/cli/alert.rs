@@ -43,7 +43,7 @@ const STATES: &[&str] = &["open", "waiting", "dismissed"];
 pub enum AlertCommand {
     /// List the alerts by cause, with what happens next and what you can do
     ///
-    /// An open alert needs a person. A waiting one may still end by itself.
+    /// An open alert needs a person. A waiting one may still end without one.
     List {
         #[command(flatten)]
         group: AlertGroup,

@@ -16,7 +16,7 @@ use super::{limits, terms};
 use crate::tracking::{self, Update};
 
 /// Changes with the schema and with the terms. An index of another version is rebuilt.
-const VERSION: i64 = 9;
+const VERSION: i64 = 10;
 
 const SCHEMA: &str = "
     CREATE TABLE journals (number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, sequence INTEGER NOT NULL, time INTEGER);

@@ -132,6 +132,8 @@ fn classify(operation: &FileOperation, code: ReasonCode) -> Option<FailureKind> 
         _ if operation.details.share.is_some() || operation.protocol == "as2" => None,
         // Only an upload has a tracking ID before its file is open.
         (FileVerb::OpenFailed, _) if operation.details.tracking.is_some() => Some(FailureKind::Upload),
+        // A client that creates the folder and tries again ends this failure.
+        (FileVerb::OpenFailed, ReasonCode::NotFound) if operation.details.via.is_some() => Some(FailureKind::Upload),
         (FileVerb::UploadAborted, ReasonCode::Interrupted | ReasonCode::Conflict | ReasonCode::NotFound) => {
             // Clients open a file to test their access, but in FTP, no data means that its connection has failed.
             let is_attempt = operation.bytes > 0 || matches!(operation.protocol, "ftp" | "ftps");

@@ -202,9 +202,9 @@ pub(super) struct FileRow {
     pub arrival: Option<Arrival>,
     /// The last name that the sender or an administrator gave it, and the tenant of that event.
     renamed: Option<(Stamp, String, Option<ObjectId>)>,
-    /// The last administrator who has renamed or moved it, and the tenant of that event.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    renamed_by: Option<(Stamp, String, Option<ObjectId>)>,
+    /// The administrators who have renamed or moved it, each with the tenant of that event.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    renamed_by: BTreeSet<(String, Option<ObjectId>)>,
     sha256: Option<(Stamp, String)>,
     /// The downloads, each with the tenant of its event.
     downloads: Vec<(Download, Option<ObjectId>)>,
@@ -340,7 +340,7 @@ impl FileRow {
             && request.outcome == EventOutcome::Success
         {
             keep_max(&mut self.renamed, (stamp, name_of(&file.final_location().path), tenant));
-            keep_max(&mut self.renamed_by, (stamp, request.requester.actor.clone(), tenant));
+            self.renamed_by.insert((request.requester.actor.clone(), tenant));
         }
 
         let Event::FileOperation(operation) = &recorded.event else {
@@ -454,10 +454,9 @@ impl FileRow {
         };
 
         let renamed = self.renamed.as_ref().filter(|(_, _, tenant)| viewer.covers(*tenant));
-        let renamed_by = match viewer {
-            Viewer::Sender(_) => None,
-            _ => self.renamed_by.as_ref().filter(|(_, _, tenant)| viewer.covers(*tenant)),
-        };
+        let is_shown = |tenant| viewer.covers(tenant) && !matches!(viewer, Viewer::Sender(_));
+        let renamers = self.renamed_by.iter().filter(|(_, tenant)| is_shown(*tenant));
+        let renamed_by = BTreeSet::from_iter(renamers.map(|(name, _)| name.clone()));
         let entries = self.entries.iter().filter(|entry| viewer.covers(Some(entry.tenant_id)));
         let sha256 = if viewer.covers(arrival.tenant) {
             self.sha256.clone()
@@ -484,7 +483,7 @@ impl FileRow {
             copies,
             deliveries,
             downloads,
-            renamed_by: renamed_by.map(|(_, name, _)| name.clone()),
+            renamed_by: renamed_by.into_iter().collect(),
         }))
     }
 }
@@ -503,6 +502,9 @@ struct Progress {
     done: Option<Report>,
     doubt: Option<Report>,
     trouble: Option<Report>,
+    /// The latest hold for a release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    held: Option<Stamp>,
 }
 
 impl Progress {
@@ -526,6 +528,7 @@ impl Progress {
             Event::TransferHeld { .. } => {
                 let reason = "the file waits to be released".to_owned();
                 keep_max(&mut self.trouble, report(Waiting, &reason));
+                keep_max(&mut self.held, stamp);
             }
             Event::TransferReleased { .. } => keep_max(&mut self.trouble, Report(stamp, Waiting, None)),
             Event::TransferFailed { reason, .. } => keep_max(&mut self.trouble, report(Failed, reason)),
@@ -662,6 +665,7 @@ impl Pass {
                 destination: name.clone(),
                 state,
                 reason,
+                awaits_release: at.held == Some(stamp),
                 changed_at: stamp.time(),
                 delivered_at: at
                     .first

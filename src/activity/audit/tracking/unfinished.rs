@@ -1,11 +1,11 @@
 //! What partners have left unfinished: failed attempts, uploads that have not arrived, and files that they have not
-//! downloaded. These queries are for the node's own jobs, so they have no [`Viewer`](super::Viewer).
+//! downloaded. These queries are for the node's own jobs, so they have no [`Viewer`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use argosy_events::tracking::{LocationRole, Placement};
+use argosy_events::tracking::{LocationRole, Placement, TrackingState};
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -14,7 +14,7 @@ use rusqlite::{Connection, params};
 use super::failures::{self, Failure};
 use super::names::is_auxiliary;
 use super::state::{FileRow, name_of};
-use super::{Stamp, encode, keys_below, location_key, select};
+use super::{Stamp, Viewer, encode, keys_below, location_key, select};
 use crate::{AuditIndex, IndexError, SearchError};
 
 /// Maximum number of files in a result for one account or one outbox. The latest are taken.
@@ -71,13 +71,7 @@ impl Outbox {
     }
 
     fn fill(&mut self, db: &Connection, period: &Range<UnixMillis>) -> Result<(), IndexError> {
-        let keys = keys_below(&self.folder);
-        let first = Stamp::new(period.start, 0).0;
-        let end = Stamp::new(period.end, 0).0;
-        let sql = "SELECT body FROM copies WHERE current_location >= ? AND current_location < ?
-                   AND placed >= ? AND placed < ? ORDER BY placed DESC, file LIMIT ?";
-
-        for placed in select::<Placement>(db, sql, params![keys.start, keys.end, first, end, MAX_EXAMINED])? {
+        for placed in placed_below(db, &self.folder, period, MAX_EXAMINED)? {
             if self.files.len() < MAX_FILES && self.is_waiting(db, &placed)? {
                 self.files.push(placed);
             }
@@ -95,6 +89,40 @@ impl Outbox {
         }
         Ok(())
     }
+}
+
+/// Returns the latest `limit` of the files that were put below `folder` during `period`, and are still there.
+fn placed_below(
+    db: &Connection,
+    folder: &StoragePath,
+    period: &Range<UnixMillis>,
+    limit: u32,
+) -> Result<Vec<Placement>, IndexError> {
+    let keys = keys_below(folder);
+    let first = Stamp::new(period.start, 0).0;
+    let end = Stamp::new(period.end, 0).0;
+
+    let sql = "SELECT body FROM copies WHERE current_location >= ? AND current_location < ?
+               AND placed >= ? AND placed < ? ORDER BY placed DESC, file LIMIT ?";
+    select(db, sql, params![keys.start, keys.end, first, end, limit])
+}
+
+/// Returns whether `placed` has arrived, and has been neither delivered from there, downloaded nor given up.
+fn is_untaken(db: &Connection, placed: &Placement) -> Result<bool, IndexError> {
+    let id = &placed.tracking.id;
+    let row = FileRow::load(db, id)?.unwrap_or_default();
+    let Some(file) = row.describe(db, id, &Viewer::Cluster)? else {
+        return Ok(false);
+    };
+
+    let location = &placed.copy.location;
+    let is_taken = file.deliveries.iter().any(|delivery| {
+        delivery.source.location == *location
+            && matches!(delivery.state, TrackingState::Delivered | TrackingState::Skipped)
+    });
+    let is_downloaded = file.downloads.iter().any(|download| download.location == *location);
+    let is_input = matches!(placed.copy.role, LocationRole::Uploaded | LocationRole::Delivered);
+    Ok(is_input && !is_taken && !is_downloaded)
 }
 
 /// Derives the row of the file `id` in `stored_files` from `row` and from its copies.
@@ -148,7 +176,7 @@ fn list_stored(db: &Connection, since: UnixMillis) -> Result<Vec<Placement>, Ind
 }
 
 impl AuditIndex {
-    /// Returns what has been unfinished from `since` on. Like the next two, it does not wait for the latest events.
+    /// Returns what has been unfinished from `since` on. Like the following, it does not wait for the latest events.
     ///
     /// # Errors
     /// Returns [`SearchError::NotReady`] while the index is being built.
@@ -158,6 +186,24 @@ impl AuditIndex {
                 failures: failures::list(db, since)?,
                 stored: list_stored(db, since)?,
             })
+        })
+        .await
+    }
+
+    /// Returns the latest files that were put below `folder` during `period`, and that nothing has taken from there.
+    pub async fn untaken(
+        self: &Arc<Self>,
+        folder: StoragePath,
+        period: Range<UnixMillis>,
+    ) -> Result<Vec<Placement>, SearchError> {
+        self.read_built(move |db| {
+            let mut files = Vec::new();
+            for placed in placed_below(db, &folder, &period, MAX_FILES as u32)? {
+                if is_untaken(db, &placed)? {
+                    files.push(placed);
+                }
+            }
+            Ok(files)
         })
         .await
     }

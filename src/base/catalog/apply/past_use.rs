@@ -1,10 +1,10 @@
 //! Records the folders and partners that accounts and partners lose, and keeps the files there from other partners.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use argosy_model::catalog::tables::past_use::PastUse;
+use argosy_model::catalog::tables::past_use::{LostSource, Membership, PastUse};
 use argosy_model::catalog::tables::removals::FileRequest;
-use argosy_model::catalog::{Command, Kind, ObjectKey, View, Violation};
+use argosy_model::catalog::{Command, Kind, ObjectKey, StoragePath, TransferMode, View, Violation};
 use argosy_model::ids::Name;
 use argosy_state_machine::Change;
 
@@ -22,6 +22,9 @@ pub(super) fn follow(
 
     let mut keys = members_of_changed_groups(before, next, touched);
     keys.extend(touched.keys().cloned());
+
+    let sources = lost_sources(before, next, touched);
+    keys.extend(sources.keys().cloned());
     keys.retain(|key| matches!(key.kind, Kind::Account | Kind::Partner));
 
     for key in &keys {
@@ -37,11 +40,16 @@ pub(super) fn follow(
 
             let old = partner_of_account(before, key);
             let new = partner_of_account(next, key);
-            past.follow_partner(old.as_ref(), new.as_ref());
-            if let Some(partner) = new
-                && old.as_ref() != Some(&partner)
+            if let Some(partner) = &new
+                && old != new
             {
-                check_joining(next, &key.name, &past, partner)?;
+                check_joining(next, command, &key.name, known.partners.iter().chain(&old), partner)?;
+            }
+            past.follow_partner(old.as_ref(), new.as_ref());
+
+            for folder in sources.get(key).into_iter().flatten() {
+                let folder = folder.clone();
+                past.lose_source(LostSource { folder, at: command.at });
             }
         }
 
@@ -59,11 +67,36 @@ pub(super) fn follow(
     Ok(changes)
 }
 
-fn partner_of_account(view: &View, key: &ObjectKey) -> Option<Name> {
-    match key.kind {
-        Kind::Account => view.objects(key.kind).partner(key.name.as_str()),
-        _ => None,
+fn partner_of_account(view: &View, key: &ObjectKey) -> Option<Membership> {
+    if key.kind != Kind::Account {
+        return None;
     }
+
+    let partner = view.partner_of(key.kind, key.name.as_str())?;
+    Some(Membership {
+        name: partner.name.clone(),
+        id: partner.id,
+    })
+}
+
+/// Returns the sources that the changed transfers no longer have, by the partner whose folders they are.
+fn lost_sources(before: &View, next: &View, touched: &Touched) -> BTreeMap<ObjectKey, Vec<StoragePath>> {
+    let source_of = |view: &View, name: &Name| {
+        let spec = &view.transfers.get(name)?.spec;
+        (spec.mode == TransferMode::Deliver).then(|| StoragePath::new(&spec.source.storage, &spec.source.fixed_path()))
+    };
+
+    let mut lost = BTreeMap::<ObjectKey, Vec<StoragePath>>::new();
+    for key in touched.keys().filter(|key| key.kind == Kind::Transfer) {
+        if let Some(old) = source_of(before, &key.name)
+            && source_of(next, &key.name).as_ref() != Some(&old)
+            && let Some(partner) = next.partner_at(&old)
+        {
+            let partner = ObjectKey::new(Kind::Partner, &partner.name);
+            lost.entry(partner).or_default().push(old);
+        }
+    }
+    lost
 }
 
 /// Gives the objects that a rollback creates again the rows that they had.
@@ -113,15 +146,34 @@ fn members_of_changed_groups(before: &View, next: &View, touched: &Touched) -> B
 }
 
 /// Refuses to let `account` take the files of its earlier partners to `partner`.
-fn check_joining(view: &View, account: &Name, past: &PastUse, partner: Name) -> Result<(), Violation> {
-    match past.partners.iter().find(|former| !may_share(view, former, &partner)) {
-        Some(former) => Err(Violation::AccountOfOtherPartner {
-            account: account.clone(),
-            former: former.clone(),
-            partner,
-        }),
-        None => Ok(()),
+fn check_joining<'a>(
+    view: &View,
+    command: &Command,
+    account: &Name,
+    earlier: impl Iterator<Item = &'a Membership>,
+    partner: &Membership,
+) -> Result<(), Violation> {
+    // A partner that a rollback creates again gets a new ID.
+    let mut requests = command.transaction.file_requests.iter();
+    let is_rollback = requests.any(|request| matches!(request, FileRequest::Restore(_)));
+
+    for former in earlier.filter(|former| *former != partner) {
+        if former.name == partner.name && !is_rollback {
+            return Err(Violation::AccountOfDeletedPartner {
+                account: account.clone(),
+                partner: partner.name.clone(),
+            });
+        }
+
+        if !may_share(view, &former.name, &partner.name) {
+            return Err(Violation::AccountOfOtherPartner {
+                account: account.clone(),
+                former: former.name.clone(),
+                partner: partner.name.clone(),
+            });
+        }
     }
+    Ok(())
 }
 
 /// Refuses to let a partner among `keys` start to own a folder that another has owned.

@@ -51,7 +51,7 @@ pub(super) fn check(before: &View, command: &Command, touched: &Touched) -> Resu
         }
     }
 
-    // An edit names its object, so whoever may change an object can enable it.
+    // An edit names its object, so an administrator who may change an object can enable it.
     let Some(replay) = &command.transaction.replay else {
         return Ok(());
     };

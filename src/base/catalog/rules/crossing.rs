@@ -38,7 +38,9 @@ pub(super) fn check(before: &View, next: &View, affected: &BTreeSet<ObjectKey>) 
         partners.extend(next.objects(key.kind).partner(key.name.as_str()));
     }
 
-    partners.iter().try_for_each(|partner| routes.check_clear_text(partner))
+    partners
+        .iter()
+        .try_for_each(|partner| routes.check_waiting_files(partner))
 }
 
 /// Returns whether files may pass between two partners.
@@ -322,6 +324,12 @@ impl<'a> Routes<'a> {
             self.check_pairs(&ObjectKey::new(Kind::Transfer, &transfer.name), &senders, &recipients)?;
         }
 
+        if spec.require_release {
+            for reader in self.partners_at(Side::Recipients, &spec.input()) {
+                self.check_waiting_files(&reader)?;
+            }
+        }
+
         // Each file would go to whichever transfer takes it first.
         let Some(partner) = spec.partner.as_deref() else {
             return Ok(());
@@ -339,25 +347,32 @@ impl<'a> Routes<'a> {
         }
     }
 
-    /// Checks that no account of `partner` can download the files that wait to be encrypted by one of its transfers.
-    /// Those in a folder to which it can upload are its own.
-    fn check_clear_text(&mut self, partner: &Name) -> Result<(), Violation> {
+    /// Checks that no account of `partner` can download files that wait to be released, or to be encrypted by one of its
+    /// transfers. Those in a folder to which it can upload are its own.
+    fn check_waiting_files(&mut self, partner: &Name) -> Result<(), Violation> {
         let view = self.view;
         for account in view.objects(Kind::Account).names_of_partner(partner) {
             let ends = self.ends(&ObjectKey::new(Kind::Account, &account));
             let readable = ends.iter().filter(|end| end.receives && !end.sends);
 
             for source in readable.flat_map(|end| view.folder_sharers(&end.folder, &[Role::Source])) {
-                let is_uploaded = |end: &End| end.sends && view.share_files(&end.folder, &source.used);
-                if let Some(transfer) = view.transfers.get(&source.key.name)
-                    && transfer.spec.partner.as_deref() == Some(partner)
-                    && transfer
-                        .spec
-                        .all_steps()
-                        .any(|step| matches!(step, Step::PgpEncrypt(_)))
-                    && !ends.iter().any(is_uploaded)
+                let Some(spec) = view.transfers.get(&source.key.name).map(|transfer| &transfer.spec) else {
+                    continue;
+                };
+                if ends
+                    .iter()
+                    .any(|end| end.sends && view.share_files(&end.folder, &source.used))
                 {
-                    let transfer = source.key.name;
+                    continue;
+                }
+
+                let transfer = source.key.name;
+                if spec.require_release {
+                    return Err(Violation::HeldFilesExposed { account, transfer });
+                }
+
+                let encrypts = spec.all_steps().any(|step| matches!(step, Step::PgpEncrypt(_)));
+                if encrypts && spec.partner.as_deref() == Some(partner) {
                     return Err(Violation::ClearTextExposed { account, transfer });
                 }
             }

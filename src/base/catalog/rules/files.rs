@@ -107,7 +107,7 @@ pub fn check(
     }
     check_destination(view, to)?;
 
-    // Whoever chooses where a file goes can choose a folder that they can read.
+    // An administrator could otherwise move a file to a folder that they can read.
     let host = view.partner_at(file).map(|partner| &partner.name);
     if host.is_none() || host != view.partner_at(to).map(|partner| &partner.name) {
         check_content()?;
@@ -146,7 +146,7 @@ fn readers<'a>(view: &'a View, file: &StoragePath) -> Vec<&'a Transfer> {
         .collect()
 }
 
-/// Whether a transfer takes a file of its source, judged by the name.
+/// Whether a transfer takes a file of its source, according to the name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Selection {
     Taken,
@@ -182,7 +182,7 @@ fn may_gain(transfer: &Transfer, file: &StoragePath, to: &StoragePath) -> bool {
 
 /// Keeps a file in the source of a transfer that requires a release.
 ///
-/// A file that the transfer takes also keeps its name, because the last administrator who has renamed it is its sender.
+/// A file that the transfer takes also keeps its name, because the one who releases it is shown that name.
 fn check_held(view: &View, file: &StoragePath, to: &StoragePath) -> Result<(), FileRefusal> {
     let transfers = readers(view, file);
     if !transfers.iter().any(|transfer| transfer.require_release) {

@@ -18,7 +18,10 @@ pub(crate) fn check(before: &View, next: &View, touched: &Touched) -> Result<(),
         let name = &key.name;
         match key.kind {
             Kind::Account | Kind::IdentityProvider | Kind::Group => check_mounts(next, key)?,
-            Kind::Partner => check_owner(next, name)?,
+            Kind::Partner => {
+                check_owner(next, name)?;
+                transfers::check_partner(next, name)?;
+            }
             Kind::Scanner => check_quarantine(next, name)?,
             Kind::Storage => check_prefix(next, name)?,
             Kind::Transfer => transfers::check(next, name)?,
@@ -81,7 +84,9 @@ fn uses_folders_alike(old: &Spec, new: &Spec) -> bool {
         (Spec::Storage(old), Spec::Storage(new)) => of_storage(old, new),
         (Spec::Transfer(old), Spec::Transfer(new)) => old.differs_only_in_pause(new),
         (Spec::Partner(old), Spec::Partner(new)) => {
-            old.folders == new.folders && old.shares_files_with == new.shares_files_with
+            old.folders == new.folders
+                && old.shares_files_with == new.shares_files_with
+                && old.quota().is_set() == new.quota().is_set()
         }
         (Spec::Tenant(old), Spec::Tenant(new)) => old.folders == new.folders,
         _ => old == new,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::folders::Role;
-use argosy_model::catalog::{AfterDelivery, Object, Transfer, View, Violation};
+use argosy_model::catalog::folders::{FolderUse, Role};
+use argosy_model::catalog::{AfterDelivery, Kind, Object, StoragePath, Transfer, View, Violation};
 use argosy_model::ids::Name;
 
 /// Checks the transfer `name`.
@@ -15,7 +15,80 @@ pub(super) fn check(view: &View, name: &Name) -> Result<(), Violation> {
     check_writable(view, transfer)?;
     check_destination_options(view, transfer)?;
     check_default_archive(view, transfer)?;
-    check_loop(view, transfer)
+    check_loop(view, transfer)?;
+
+    check_unpacking(view, transfer)?;
+    for output in transfer.spec.outputs() {
+        for user in view.folder_sharers(&output, &[Role::Destination]) {
+            let Some(other) = view.transfers.get(&user.key.name) else {
+                continue;
+            };
+
+            check_release(view, transfer, other)?;
+            check_release(view, other, transfer)?;
+            if other.spec.partner != transfer.spec.partner {
+                check_unpacking(view, other)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks the transfers that the quota or the folders of the partner `name` concern.
+pub(super) fn check_partner(view: &View, name: &Name) -> Result<(), Violation> {
+    let mut names = view.objects(Kind::Transfer).names_of_partner(name);
+    for folder in view.objects(Kind::Partner).folders(name.as_str()) {
+        let writers = view.folder_sharers(&folder, &[Role::Destination]);
+        names.extend(writers.map(|writer| writer.key.name));
+    }
+
+    let mut transfers = names.iter().filter_map(|name| view.transfers.get(name));
+    transfers.try_for_each(|transfer| check_unpacking(view, transfer))
+}
+
+/// Checks that the folders that count against the quota of the partner of `transfer` get no files of others.
+fn check_unpacking(view: &View, transfer: &Object<Transfer>) -> Result<(), Violation> {
+    for folder in view.unpacking_folders(&transfer.spec) {
+        let used = FolderUse::new(Role::Destination, folder);
+        let mut users = view.folder_sharers(&used, &[Role::Destination, Role::Owner]);
+
+        let is_shared = users.any(|user| {
+            let partner = view.objects(user.key.kind).partner(user.key.name.as_str());
+            user.used.role == Role::Owner || partner.as_ref() != transfer.spec.partner.as_deref()
+        });
+        if is_shared {
+            return Err(Violation::UnpackingFolderShared {
+                transfer: transfer.name.clone(),
+                folder: used.folder.clone(),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that `other` does not deliver without a release where `transfer` requires one.
+fn check_release(view: &View, transfer: &Object<Transfer>, other: &Object<Transfer>) -> Result<(), Violation> {
+    if !transfer.spec.require_release || other.spec.require_release {
+        return Ok(());
+    }
+
+    // Several transfers can have the same archive or error folder.
+    let is_destination = |output: &FolderUse| {
+        let destinations = transfer.spec.destinations.iter();
+        let mut folders = destinations.filter_map(|to| Some(StoragePath::new(to.storage.as_ref()?, &to.path)));
+        folders.any(|folder| folder == output.folder)
+    };
+
+    let others = other.spec.outputs();
+    for guarded in transfer.spec.outputs().into_iter().filter(is_destination) {
+        if others.iter().any(|output| view.share_files(output, &guarded)) {
+            return Err(Violation::ReleaseBypassed {
+                transfer: transfer.name.clone(),
+                other: other.name.clone(),
+            });
+        }
+    }
+    Ok(())
 }
 
 fn check_writable(view: &View, transfer: &Object<Transfer>) -> Result<(), Violation> {

@@ -1,17 +1,20 @@
 //! Derives the quotas of folders from mounts and groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Access, MountOrigin};
-use crate::catalog::folders::{FolderUser, Relation, Role, own_mounts};
+use crate::catalog::folders::{FolderUser, Relation, Role, fixed_path, own_mounts};
 use crate::catalog::tables::quota_usage::{Amount, QuotaLabel};
-use crate::catalog::{Kind, Mount, ObjectKey, Quota, Spec, StoragePath, View, inherit};
+use crate::catalog::{Kind, Mount, ObjectKey, Quota, Spec, Step, StoragePath, Transfer, View, inherit};
 use crate::path::VirtualPath;
 use crate::units::ByteSize;
 
 /// Maximum number of homes and mounts that are examined for one folder. Any number of accounts can share it.
 const MAX_EXAMINED_MOUNTS: usize = 256;
+/// Maximum number of destinations that are examined for one folder. The nearest come first, and those in an
+/// [unpacking folder](View::unpacking_folders) all belong to one partner.
+const MAX_EXAMINED_DESTINATIONS: usize = 8;
 
 impl Access {
     /// Iterates over the mounts whose folders have a quota for this account. The home takes each limit that it does not
@@ -44,20 +47,18 @@ impl View {
         }
 
         let mut quotas = Vec::new();
-        for owner in self.folder_users(path, &[Relation::Above], &[Role::Tenant, Role::Owner]) {
-            let folder = owner.used.folder;
-            let limit = self.quota_of(&owner.key);
-            if !limit.is_set() || !path.is_within(&folder) {
+        for owner in self.limited_owners(path, &[Relation::Above]) {
+            let limit = self.quota_of(&owner);
+            let all = self.quota_folders(&owner);
+            let Some(folder) = all.iter().find(|folder| path.is_within(folder)).cloned() else {
+                continue;
+            };
+            if from.is_some_and(|from| all.iter().any(|own| from.is_within(own))) {
                 continue;
             }
 
-            let all = self.objects(owner.key.kind).folders(owner.key.name.as_str());
-            if from.is_some_and(|from| all.iter().any(|own| from.is_within(&own.folder))) {
-                continue;
-            }
-
-            let others = all.iter().filter(|other| other.folder != folder);
-            let counted = others.filter_map(|other| self.operational.quotas.folders.get(&other.folder));
+            let others = all.iter().filter(|other| **other != folder);
+            let counted = others.filter_map(|other| self.operational.quotas.folders.get(other));
             let used = counted.fold(Amount::ZERO, |sum, usage| sum + usage.used);
 
             let rest = |limit: u64, used: i64| limit.saturating_sub(used.max(0).unsigned_abs());
@@ -72,9 +73,87 @@ impl View {
 
     /// Returns the strictest limits of the tenant and the partner that own `folder`, regardless of what is in use.
     pub fn whole_owner_quota(&self, folder: &StoragePath) -> Quota {
-        let owners = self.folder_users(folder, Relation::CONTAINING, &[Role::Tenant, Role::Owner]);
-        let quotas = owners.map(|owner| self.quota_of(&owner.key));
+        let owners = self.limited_owners(folder, Relation::CONTAINING);
+        let quotas = owners.iter().map(|owner| self.quota_of(owner));
         quotas.fold(Quota::default(), Quota::stricter)
+    }
+
+    /// Returns the tenant and the partner that have a quota on a folder in one of the `relations` to `path`.
+    fn limited_owners(&self, path: &StoragePath, relations: &[Relation]) -> BTreeSet<ObjectKey> {
+        let users = self.folder_users(path, relations, &[Role::Tenant, Role::Owner]);
+        let mut owners = BTreeSet::from_iter(users.map(|user| user.key));
+
+        let writers = self.folder_users(path, relations, &[Role::Destination]);
+        for writer in writers.take(MAX_EXAMINED_DESTINATIONS) {
+            if let Some(transfer) = self.transfers.get(&writer.key.name)
+                && let Some(partner) = transfer.spec.partner.as_deref()
+                && self
+                    .unpacking_folders(&transfer.spec)
+                    .iter()
+                    .any(|to| path.is_within(to))
+            {
+                owners.insert(ObjectKey::new(Kind::Partner, partner));
+            }
+        }
+
+        owners.retain(|owner| self.quota_of(owner).is_set());
+        owners
+    }
+
+    /// Returns the folders of ours into which `transfer` unpacks the uploads of its partner, if that has a quota.
+    ///
+    /// The sender decides how large such files become, so its quota covers these folders too.
+    pub fn unpacking_folders(&self, transfer: &Transfer) -> Vec<StoragePath> {
+        let Some(partner) = transfer.partner.as_deref().and_then(|name| self.partners.get(name)) else {
+            return Vec::new();
+        };
+        if !partner.spec.quota().is_set() {
+            return Vec::new();
+        }
+
+        let source = self.place(&transfer.input().folder);
+        if !partner
+            .spec
+            .locations()
+            .any(|own| self.place(&own).may_contain(&source))
+        {
+            return Vec::new();
+        }
+
+        let mut folders = Vec::new();
+        for to in &transfer.destinations {
+            let Some(storage) = to.storage.as_deref().and_then(|name| self.storages.get(name)) else {
+                continue;
+            };
+
+            let folder = StoragePath::new(&storage.name, &fixed_path(&to.path));
+            let mut owners = self.folder_users(&folder, Relation::CONTAINING, &[Role::Owner]);
+            let is_ours = owners.next().is_none() && !storage.spec.is_remote() && storage.spec.partner.is_none();
+            if is_ours && transfer.steps.iter().chain(&to.steps).any(Step::can_expand) {
+                folders.push(folder);
+            }
+        }
+        folders
+    }
+
+    /// Returns the folders that the quota of a tenant or a partner covers. None contains another.
+    fn quota_folders(&self, owner: &ObjectKey) -> Vec<StoragePath> {
+        let owned = self.objects(owner.kind).folders(owner.name.as_str());
+        let mut folders = Vec::from_iter(owned.into_iter().map(|used| used.folder));
+        if owner.kind != Kind::Partner {
+            return folders;
+        }
+
+        let names = self.objects(Kind::Transfer).names_of_partner(&owner.name);
+        for transfer in names.iter().filter_map(|name| self.transfers.get(name)) {
+            for folder in self.unpacking_folders(&transfer.spec) {
+                if !folders.iter().any(|known| folder.is_within(known)) {
+                    folders.retain(|known| !known.is_within(&folder));
+                    folders.push(folder);
+                }
+            }
+        }
+        folders
     }
 
     /// Returns the smallest size quota that covers `folder`: that of a tenant, a partner, a home or a mount.
@@ -146,7 +225,7 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
         let label = folders.entry(mount.location()).or_insert_with(|| QuotaLabel {
             limit,
             account: account.clone(),
-            tenant: None,
+            ..QuotaLabel::default()
         });
         label.limit = label.limit.stricter(limit);
         label.account.take_if(|first| Some(&*first) != account.as_ref());
@@ -171,8 +250,11 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
     let partners = view.partners.keys().map(|name| ObjectKey::new(Kind::Partner, name));
     for owner in tenants.chain(partners).filter(|owner| view.quota_of(owner).is_set()) {
         let tenant = (owner.kind == Kind::Tenant).then(|| owner.name.clone());
-        for used in view.objects(owner.kind).folders(owner.name.as_str()) {
-            let label = folders.entry(used.folder).or_default();
+        let owned = view.objects(owner.kind).folders(owner.name.as_str());
+        for folder in view.quota_folders(&owner) {
+            let is_owned = owned.iter().any(|used| used.folder == folder);
+            let label = folders.entry(folder).or_default();
+            label.is_handed_over |= !is_owned;
             label.limit = label.limit.stricter(view.quota_of(&owner));
             label.tenant = label.tenant.take().or(tenant.clone());
         }
@@ -251,6 +333,33 @@ mod tests {
         ] {
             let expected = mebibytes.map(|count: u64| ByteSize(count << 20));
             assert_eq!(view.smallest_size_quota(&at(folder)), expected, "{folder}");
+        }
+    }
+
+    #[test]
+    fn quota_of_a_partner_covers_the_folders_into_which_its_uploads_are_unpacked() {
+        let mut view = site();
+        for (name, from, steps) in [
+            ("unpacked", "/acme/zip", json!([{ "type": "unzip" }])),
+            ("moved", "/acme/in", json!([])),
+            ("ours", "/out", json!([{ "type": "unzip" }])),
+        ] {
+            let to = json!({ "storage": "files", "path": format!("/erp/{name}/{{date:%Y}}") });
+            let source = json!({ "storage": "files", "path": from });
+            let spec = json!({ "partner": "acme", "source": source, "steps": steps, "destinations": [to] });
+
+            let key = ObjectKey::new(Kind::Transfer, &Name::parse(name).unwrap());
+            let spec = Kind::Transfer.deserialize_spec(&spec).unwrap();
+            view.substitute(&key, Some(spec)).unwrap();
+        }
+
+        let configured = configured_quotas(&Arc::new(view.clone()));
+        for (name, is_covered) in [("unpacked", true), ("moved", false), ("ours", false)] {
+            let folder = at(&format!("/erp/{name}"));
+            let quotas = view.owner_quotas(&at(&format!("/erp/{name}/2027/a")));
+
+            assert_eq!(quotas.iter().any(|(own, _)| *own == folder), is_covered, "{name}");
+            assert_eq!(configured.contains_key(&folder), is_covered, "{name}");
         }
     }
 

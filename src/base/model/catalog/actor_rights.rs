@@ -42,7 +42,7 @@ pub fn actor_rights(view: &View, actor: &Actor, at: UnixMillis) -> Result<Rights
 
 /// Returns whether `actor` may read and add the content of files. It says nothing about the validity of the credential.
 ///
-/// Root on a node has the keys of every storage anyway. The user of an identity provider never may, because whoever
+/// Root on a node has the keys of every storage anyway. The user of an identity provider never may, because an administrator who
 /// manages the provider could then grant it.
 pub fn has_file_content(view: &View, actor: &Actor) -> bool {
     let name = match actor {

@@ -1,7 +1,7 @@
 //! Gives files their tracking IDs, and finds them again.
 
 use argosy_events::tracking::{PendingTransfer, Placement, TrackedFiles, Tracking};
-use argosy_events::{EventOutcome, FileOperation, FileVerb};
+use argosy_events::{ArrivalRoute, EventOutcome, FileOperation, FileVerb};
 use argosy_model::catalog::{StoragePath, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
@@ -76,6 +76,7 @@ impl OpContext {
     /// Records that an upload could not start. It counts as a rejected file, unless the client has merely tried a name.
     pub(crate) fn record_refused_upload(&self, path: &VirtualPath, error: &VfsError) {
         let mut event = self.describe(FileVerb::OpenFailed, path, None, Some(error));
+        event.details.via = Some(ArrivalRoute::Upload);
         if !matches!(error, VfsError::NotFound | VfsError::Exists | VfsError::IsFolder) {
             event.details.tracking = self.new_tracking();
         }

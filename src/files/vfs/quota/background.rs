@@ -35,6 +35,8 @@ const MAX_BATCH: usize = 100;
 const MAX_SCANS: usize = 4;
 /// Time between two regular scans of a folder.
 const SCAN_INTERVAL: TimeSpan = TimeSpan::days(1);
+/// The same for a folder that other programs empty, while it has files.
+const HANDOVER_SCAN_INTERVAL: TimeSpan = TimeSpan::mins(1);
 /// Work that is triggered repeatedly pauses for this multiple of the time that it took.
 const PAUSE_FACTOR: u32 = 4;
 /// Delay before a failed scan is repeated.
@@ -191,6 +193,7 @@ impl QuotaJob {
                 Kind::IdentityProvider,
                 Kind::Tenant,
                 Kind::Partner,
+                Kind::Transfer,
             ];
             while kinds.iter().all(|kind| view.changed(&latest, *kind).is_empty()) {
                 if reconcile_at <= Instant::now() {
@@ -304,9 +307,16 @@ fn is_older(time: UnixMillis, age: TimeSpan, now: UnixMillis) -> bool {
 }
 
 fn is_due(usage: &FolderUsage, now: UnixMillis) -> bool {
+    let may_shrink = usage.label.is_handed_over && usage.used != Amount::ZERO;
+    let interval = if may_shrink {
+        HANDOVER_SCAN_INTERVAL
+    } else {
+        SCAN_INTERVAL
+    };
+
     usage.scan == ScanNeed::Now
         || usage.scan == ScanNeed::WhenIdle && usage.reservations.is_empty()
-        || usage.scanned_at.is_none_or(|at| is_older(at, SCAN_INTERVAL, now))
+        || usage.scanned_at.is_none_or(|at| is_older(at, interval, now))
         // The node may have written files that it never reported.
         || usage.reservations.values().any(|reservation| reservation.is_expired(now))
 }

@@ -73,6 +73,7 @@ async fn transfer_is_counted_and_announced_and_its_temporary_files_survive_clean
             files: Some(9),
         };
         let track = QuotaOp::Track(QuotaLabel {
+            is_handed_over: false,
             tenant: None,
             limit,
             account: None,

@@ -62,6 +62,7 @@ fn home_with(files: i64) -> FolderUsage {
     FolderUsage {
         folder: StoragePath::new(&name("disk7"), &VirtualPath::parse(b"/internal").unwrap()),
         label: QuotaLabel {
+            is_handed_over: false,
             limit: Quota {
                 size: None,
                 files: Some(100),

@@ -8,6 +8,7 @@ mod retries;
 mod round;
 #[cfg(test)]
 mod tests;
+mod unrouted;
 
 use std::sync::Arc;
 
@@ -23,6 +24,7 @@ use self::outboxes::Outboxes;
 use self::presence::Presence;
 use self::retries::Retries;
 use self::round::Round;
+use self::unrouted::UnroutedFile;
 use crate::assess::Symptom;
 
 /// The causes whose symptoms follow from [`Unfinished`], and last as long as their alert.
@@ -34,6 +36,7 @@ pub struct Uploads {
     /// The [progress](AuditIndex::progress) of the index before it was last read.
     progress: Option<u64>,
     unfinished: Unfinished,
+    unrouted: Vec<UnroutedFile>,
     outboxes: Outboxes,
     presence: Presence,
     retries: Retries,
@@ -46,6 +49,7 @@ impl Uploads {
             index,
             progress: None,
             unfinished: Unfinished::default(),
+            unrouted: Vec::new(),
             outboxes: Outboxes::default(),
             presence: Presence::new(vfs),
             retries: Retries::new(node),
@@ -62,12 +66,14 @@ impl Uploads {
         let progress = Some(self.index.progress());
         if progress != self.progress {
             self.unfinished = self.index.unfinished(round.earliest(&LASTING_CAUSES)).await?;
+            self.unrouted = unrouted::search(&self.index, &round).await?;
             self.outboxes.refresh(&self.index).await?;
             self.progress = progress;
         }
         self.outboxes.search_if_due(&self.index, &round).await?;
 
         let mut findings = round.findings(&self.unfinished, self.outboxes.found());
+        findings.extend(self.unrouted.iter().filter_map(|file| round.of_unrouted(file)));
         self.presence.remove_missing(&round, &mut findings).await;
         self.retries.postpone(&round, &mut findings).await;
 

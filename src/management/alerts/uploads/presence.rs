@@ -41,7 +41,7 @@ pub(super) struct Presence {
 /// Returns the file of a finding that ends when the file is gone.
 fn file_of(finding: &Finding<'_>) -> Option<FileKey> {
     match finding.symptom.cause {
-        Cause::TemporaryName | Cause::Uncollected => {
+        Cause::TemporaryName | Cause::Uncollected | Cause::Unmatched => {
             Some((finding.symptom.file.as_ref()?.location.clone(), finding.time))
         }
         _ => None,

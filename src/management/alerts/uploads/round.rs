@@ -12,13 +12,14 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::error::Message;
 
+use super::unrouted::{UnroutedFile, is_in_source};
 use crate::assess::Symptom;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Time after which a file that a partner has not downloaded needs a person.
 pub(super) const COLLECTION_TIME: Duration = DAY.saturating_mul(3);
 /// Time for which something can raise an alert.
-const LOOKBACK: Duration = DAY.saturating_mul(7);
+pub(super) const LOOKBACK: Duration = DAY.saturating_mul(7);
 
 /// Returns the age at which a symptom of `cause` no longer raises an alert.
 fn max_age(cause: Cause) -> Duration {
@@ -123,6 +124,22 @@ impl<'a> Round<'a> {
         }
 
         findings
+    }
+
+    /// Returns the finding for a file in a lost source, unless that is a source again.
+    pub fn of_unrouted(&self, file: &UnroutedFile) -> Option<Finding<'a>> {
+        let partner = self.view.partners.get(&file.partner.name)?;
+        if !partner.spec.enabled || is_in_source(self.view, &file.placed.copy.location) {
+            return None;
+        }
+
+        let subject = Subject {
+            partner: Some(partner.name.clone()),
+            ..self.subject(&file.partner, None)?
+        };
+        let mut finding = self.of_placement(Cause::Unmatched, &subject, &file.placed, self.delay())?;
+        finding.symptom.detail = Message::new("the transfer of its folder was deleted or given another source");
+        Some(finding)
     }
 
     /// Returns the object `key`, unless it is not the one that has `expected_id`.

@@ -192,7 +192,13 @@ impl Run for StoredCommand {
             Self::Move { file, target } => {
                 let from = file.locate(context).await?;
                 let to = target.for_name(from.path.file_name().unwrap_or_default())?;
-                print(context, "moved to", &relocate(context, from, to).await?)
+                let moved = relocate(context, from, to).await?;
+                print(context, "moved to", &moved)?;
+
+                if moved.pending.is_empty() {
+                    crate::output::warn("no transfer selects the file there, so it stays where it is");
+                }
+                Ok(())
             }
             Self::Delete { file, confirm } => {
                 let location = file.locate(context).await?;

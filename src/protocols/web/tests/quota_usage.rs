@@ -35,6 +35,7 @@ async fn file_api_webdav_and_folder_page_show_quota() {
         };
         for change in [
             QuotaOp::Track(QuotaLabel {
+                is_handed_over: false,
                 tenant: None,
                 limit,
                 account: None,

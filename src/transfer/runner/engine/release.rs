@@ -130,20 +130,21 @@ impl TransferRun {
         if let Some(tracked) = tracked {
             senders.extend(tracked.sender);
 
-            // Whoever gives a file the name or the folder that the transfer selects has sent it too.
-            senders.extend(tracked.renamed_by.map(|name| format!("{ADMINISTRATOR_SENDER}{name}")));
+            // An administrator who gives a file the name or the folder that the transfer selects has sent it too.
+            let renamers = tracked.renamed_by.iter();
+            senders.extend(renamers.map(|name| format!("{ADMINISTRATOR_SENDER}{name}")));
         }
 
-        // A file that has arrived through another storage with the same root is tracked under that storage.
-        if senders.is_empty() {
-            let location = StoragePath::new(config.source_storage(), &row.file.path);
-            let storages = Vec::from_iter(view.overlapping_storages(&location.storage));
+        // A file that has arrived through another storage is tracked under that storage.
+        for alias in view.aliases(&StoragePath::new(config.source_storage(), &row.file.path)) {
+            let Some(placed) = self.node.tracker.find(&alias).await else {
+                continue;
+            };
 
-            for storage in storages {
-                let alias = StoragePath::new(&storage, &location.path);
-                let placed = self.node.tracker.find(&alias).await;
-                senders.extend(placed.and_then(|placed| placed.tracking.sender));
-            }
+            let aliased = self.node.tracker.file(&placed.tracking.id).await;
+            let renamers = aliased.into_iter().flat_map(|file| file.renamed_by);
+            senders.extend(renamers.map(|name| format!("{ADMINISTRATOR_SENDER}{name}")));
+            senders.extend(placed.tracking.sender);
         }
 
         Ok(senders.iter().any(|sender| person.may_have_sent(&view, sender)))

@@ -50,7 +50,7 @@ impl Mismatch {
     }
 }
 
-/// Returns whether a file manager writes files of this name by itself.
+/// Returns whether a file manager automatically writes files of this name.
 fn is_desktop_file(name: &[u8]) -> bool {
     let names = [".DS_Store", "Thumbs.db", "desktop.ini"];
     name.starts_with(b"._") || names.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))

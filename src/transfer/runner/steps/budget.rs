@@ -5,21 +5,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use argosy_model::catalog::{Step, StoragePath};
+use argosy_model::catalog::StoragePath;
 use argosy_model::expansion::ExpansionLimit;
 use argosy_model::units::ByteSize;
 use argosy_util::error::Message;
 
 use super::{StepInput, StepOutput};
-
-/// Returns whether the content of a file decides how large the output of `step` is.
-pub(super) fn can_expand(step: &Step) -> bool {
-    match step {
-        Step::PgpDecrypt(_) | Step::PgpVerify(_) | Step::Unzip(_) | Step::Convert(_) => true,
-        Step::Script(step) => step.replace,
-        Step::Scan(_) | Step::PgpEncrypt(_) | Step::PgpSign(_) | Step::Zip(_) => false,
-    }
-}
 
 /// The bytes that one step may write, for all its files together.
 pub(super) struct OutputBudget {

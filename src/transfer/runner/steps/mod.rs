@@ -32,7 +32,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
-use self::budget::{OutputBudget, can_expand};
+use self::budget::OutputBudget;
 use self::spool::{CHUNK_BYTES, Spool, SpoolFile};
 use self::transform::{StoredKey, Transformation};
 use crate::tenants::{RESERVED_DISK_BYTES, TenantLimits, tenant_of};
@@ -261,7 +261,9 @@ impl Pipeline {
         let mut files = input.files;
 
         for step in steps {
-            run.spool.budget = can_expand(step).then(|| Arc::new(OutputBudget::new(source, source_size, &files)));
+            run.spool.budget = step
+                .can_expand()
+                .then(|| Arc::new(OutputBudget::new(source, source_size, &files)));
 
             match step {
                 Step::Scan(step) => {

@@ -155,3 +155,79 @@ fn account_or_folder_passes_to_another_partner_only_with_consent() {
         }
     }
 }
+
+#[test]
+fn releases_and_quotas_cannot_be_bypassed_in_any_order() {
+    let transfer = |text: &str, from: &str, to: &str, mut spec: Value| {
+        spec["source"] = at(from);
+        spec["destinations"] = json!([at(to)]);
+        change(Kind::Transfer, text, spec)
+    };
+    let held = transfer("pay", "/pay", "/p/bolt/out", json!({ "require_release": true }));
+    let unzip = json!({ "partner": "acme", "steps": [{ "type": "unzip" }] });
+    let quota = json!({ "folders": [at("/p/acme")], "quota_size": "1MiB" });
+
+    let is_bypassed: fn(&Violation) -> bool = |violation| matches!(violation, Violation::ReleaseBypassed { .. });
+    let cases = [
+        (
+            vec![held.clone(), route("other", at("/x"), at("/p/bolt/out"))],
+            is_bypassed,
+        ),
+        (
+            vec![held, login("bolt", json!({ "mounts": [mount("/pay", "read")] }))],
+            |violation| matches!(violation, Violation::HeldFilesExposed { .. }),
+        ),
+        (
+            vec![
+                change(Kind::Partner, "acme", quota),
+                transfer("unzip", "/p/acme/in", "/erp", unzip),
+                route("other", at("/p/bolt/in"), at("/erp/bolt")),
+            ],
+            |violation| matches!(violation, Violation::UnpackingFolderShared { .. }),
+        ),
+    ];
+
+    for (mut changes, is_expected) in cases {
+        for _ in 0..changes.len() {
+            changes.rotate_left(1);
+            let (last, harmless) = changes.split_last().unwrap();
+
+            let mut fixture = with_partners();
+            for transaction in harmless {
+                assert_eq!(fixture.apply_as_root(transaction.clone()), Outcome::Applied);
+            }
+
+            let outcome = fixture.apply_as_root(last.clone());
+            let is_refused = matches!(&outcome, Outcome::Rejected(Rejection::Invalid(it)) if is_expected(it));
+            assert!(is_refused, "{last:?}: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn account_does_not_pass_to_a_new_partner_of_the_same_name() {
+    let account = |partner: Option<&str>| change(Kind::Account, "edi", json!({ "partner": partner }));
+    let deletion = Transaction {
+        deletes: vec![ObjectKey::new(Kind::Partner, &Name::parse("cora").unwrap())],
+        ..Transaction::default()
+    };
+
+    let mut fixture = with_partners();
+    let partner = change(Kind::Partner, "cora", json!({}));
+    for transaction in [
+        partner.clone(),
+        account(Some("cora")),
+        account(None),
+        account(Some("cora")),
+        account(None),
+        deletion,
+        partner,
+    ] {
+        assert_eq!(fixture.apply_as_root(transaction), Outcome::Applied);
+    }
+
+    assert!(matches!(
+        fixture.apply_as_root(account(Some("cora"))),
+        Outcome::Rejected(Rejection::Invalid(Violation::AccountOfDeletedPartner { .. }))
+    ));
+}

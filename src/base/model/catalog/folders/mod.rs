@@ -120,6 +120,13 @@ pub(crate) fn check_not_reserved(field: &str, path: &VirtualPath) -> Result<(), 
     Ok(())
 }
 
+/// Returns the longest start of `path` that has no date.
+pub(crate) fn fixed_path(path: &VirtualPath) -> VirtualPath {
+    let mut folders = std::iter::successors(Some(path.clone()), VirtualPath::parent);
+    let is_fixed = |folder: &VirtualPath| !folder.as_bytes().windows(5).any(|part| part == b"{date");
+    folders.find(is_fixed).unwrap_or_default()
+}
+
 /// Iterates over the home and the mounts that `spec` itself defines.
 pub fn own_mounts(spec: &Spec) -> impl Iterator<Item = &Mount> {
     let (home, mounts): (_, &[Mount]) = match spec {

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use super::Role;
 use crate::catalog::{Storage, StoragePath, USERNAME_PLACEHOLDER, View, sample_folders};
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case, windows};
@@ -221,5 +222,23 @@ impl View {
             Some(storage) => Place::root_of(&storage.spec).join(&folder.path),
             None => Place::on_own_storage(folder),
         }
+    }
+
+    /// Returns the locations under which other storages have the file at `location`.
+    pub fn aliases(&self, location: &StoragePath) -> Vec<StoragePath> {
+        let Some(own) = self.storages.get(&location.storage) else {
+            return Vec::new();
+        };
+        let names = Vec::from_iter(own.spec.location().root_names().chain(location.path.components()));
+
+        let mut aliases = Vec::new();
+        for user in self.folder_users(location, &[Relation::Above], &[Role::Root]) {
+            let mut below_root = names.iter().skip(user.place.depth());
+            let path = below_root.try_fold(VirtualPath::root(), |path, name| path.join(name));
+            aliases.extend(path.ok().map(|path| StoragePath::new(&user.key.name, &path)));
+        }
+
+        aliases.retain(|alias| alias.storage != location.storage);
+        aliases
     }
 }

@@ -103,3 +103,26 @@ fn index_finds_what_comparing_all_folders_finds() {
         }
     }
 }
+
+#[test]
+fn file_has_an_alias_on_each_storage_that_contains_it() {
+    let mut view = View::default();
+    for (name, root) in [
+        ("own", "/srv/Files"),
+        ("above", "/srv"),
+        ("below", "/srv/Files/pay"),
+        ("beside", "/srv/b"),
+    ] {
+        let key = ObjectKey::new(Kind::Storage, &Name::parse(name).unwrap());
+        let spec = Kind::Storage.deserialize_spec(&serde_json::json!({ "type": "posix", "root": root }));
+        view.substitute(&key, Some(spec.unwrap())).unwrap();
+    }
+
+    let file = StoragePath::new(
+        &Name::parse("own").unwrap(),
+        &VirtualPath::parse(b"/pay/A.xml").unwrap(),
+    );
+    let mut aliases = Vec::from_iter(view.aliases(&file).iter().map(StoragePath::to_string));
+    aliases.sort();
+    assert_eq!(aliases, ["above:/Files/pay/A.xml", "below:/A.xml"]);
+}

@@ -396,6 +396,9 @@ pub enum Violation {
     #[error("account `{account}` would take the files of partner `{former}` to partner `{partner}`")]
     #[hint("create a new account instead; if that is intended, name the other partner in `shares_files_with` of one")]
     AccountOfOtherPartner { account: Name, former: Name, partner: Name },
+    #[error("account `{account}` would take the files of a deleted partner to the new partner `{partner}`")]
+    #[hint("create a new account instead")]
+    AccountOfDeletedPartner { account: Name, partner: Name },
     #[error("the folder {folder} of partner `{partner}` would overlap an earlier folder of partner `{former}`")]
     #[hint("choose another folder; if that is intended, name the other partner in `shares_files_with` of one")]
     FolderOfOtherPartner {
@@ -411,6 +414,15 @@ pub enum Violation {
     #[error("account `{account}` could read the files of transfer `{transfer}` before they are encrypted")]
     #[hint("choose a folder that the partner cannot reach")]
     ClearTextExposed { account: Name, transfer: Name },
+    #[error("account `{account}` could read the files of transfer `{transfer}` before they are released")]
+    #[hint("choose a source that the partner cannot reach")]
+    HeldFilesExposed { account: Name, transfer: Name },
+    #[error("transfer `{other}` would deliver to a destination of transfer `{transfer}` without a release")]
+    #[hint("choose another folder, or set `require_release` on both")]
+    ReleaseBypassed { transfer: Name, other: Name },
+    #[error("the partner's quota cannot cover what transfer `{transfer}` unpacks into {folder}, which others use too")]
+    #[hint("give the transfer a folder of its own, such as a subfolder with the partner's name")]
+    UnpackingFolderShared { transfer: Name, folder: StoragePath },
     #[error("{key} cannot belong to a partner, because it is a folder of the nodes, or holds backups or a quarantine")]
     #[hint("set `partner` only on the partner's own server or bucket")]
     OwnStorageOfPartner { key: ObjectKey },

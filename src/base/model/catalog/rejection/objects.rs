@@ -204,13 +204,21 @@ impl Violation {
                 former,
                 partner,
             } => vec![Object(Kind::Account, account), as_partner(former), as_partner(partner)],
+            Self::AccountOfDeletedPartner { account, partner } => {
+                vec![Object(Kind::Account, account), as_partner(partner)]
+            }
             Self::FolderOfOtherPartner {
                 partner,
                 folder,
                 former,
             } => vec![as_partner(partner), Folder(folder), as_partner(former)],
-            Self::PartnersCompete { transfer, other } => vec![as_transfer(transfer), as_transfer(other)],
-            Self::ClearTextExposed { account, transfer } => vec![Object(Kind::Account, account), as_transfer(transfer)],
+            Self::PartnersCompete { transfer, other } | Self::ReleaseBypassed { transfer, other } => {
+                vec![as_transfer(transfer), as_transfer(other)]
+            }
+            Self::ClearTextExposed { account, transfer } | Self::HeldFilesExposed { account, transfer } => {
+                vec![Object(Kind::Account, account), as_transfer(transfer)]
+            }
+            Self::UnpackingFolderShared { transfer, folder } => vec![as_transfer(transfer), Folder(folder)],
             Self::OwnStorageOfPartner { key } | Self::TooManyPartnerObjects { partner: key } => vec![object(key)],
             Self::ReservedNameListed { key, by } => vec![object(key), object(by)],
             Self::ReservedName { key, tenant }
@@ -218,11 +226,7 @@ impl Violation {
             | Self::TenantPrivateNetwork { key, tenant } => vec![object(key), as_tenant(tenant)],
             Self::MovesRecords { key } | Self::ReservedForOwners { key } => vec![object(key)],
             Self::TenantAction { handler } => vec![Object(Kind::EventHandler, handler)],
-            Self::TenantBudget {
-                tenant,
-                budget: _,
-                max: _,
-            } => vec![as_tenant(tenant)],
+            Self::TenantBudget { tenant, .. } => vec![as_tenant(tenant)],
             Self::TenantObjectTooLarge { key, bytes: _, max: _ } => vec![object(key)],
             Self::TooManyTenantAccounts { tenant, max: _ } | Self::TooManyTenantObjects { tenant } => {
                 vec![as_tenant(tenant)]

@@ -73,7 +73,7 @@ impl Cause {
         self <= Self::Blocked
     }
 
-    /// Returns the cause under which alerts are told apart. An outage stays the same one when its error changes.
+    /// Returns the cause that identifies an alert. An outage stays the same one when its error changes.
     pub fn family(self) -> Self {
         if self.is_outage() { Self::Blocked } else { self }
     }

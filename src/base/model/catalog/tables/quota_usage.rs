@@ -103,6 +103,9 @@ pub struct QuotaLabel {
     /// The tenant whose `max_size` applies to the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<Name>,
+    /// Whether the folder is a destination from which other programs take the files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_handed_over: bool,
 }
 
 impl QuotaLabel {

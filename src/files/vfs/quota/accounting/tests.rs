@@ -56,6 +56,7 @@ impl Simulation {
             files: Some(files),
         };
         let label = QuotaLabel {
+            is_handed_over: false,
             tenant: None,
             limit,
             account: None,

@@ -20,9 +20,6 @@ use argosy_util::error::Message;
 use crate::request::dispatch::Call;
 use crate::security::tenants::redact_file;
 
-/// The reason that tracking gives a delivery from `transfer-held` until its release. No other field shows that state.
-const HELD_REASON: &str = "the file waits to be released";
-
 /// Prepares files for the caller: removes what belongs to other tenants, and explains those that are not done.
 pub(crate) fn present(call: &Call, files: &mut [TrackedFile]) {
     let reader = super::reader(call);
@@ -58,7 +55,7 @@ impl Pending<'_> {
     }
 
     fn is_held(&self) -> bool {
-        self.transfer.spec.require_release && self.delivery.reason.as_deref() == Some(HELD_REASON)
+        self.transfer.spec.require_release && self.delivery.awaits_release
     }
 
     fn place(&self) -> Place<'_> {
@@ -216,6 +213,16 @@ impl<'a> Explainer<'a> {
 
         let Some(first) = pending.first() else {
             let delivery = deliveries.first()?;
+            let place = Place {
+                file,
+                location: &delivery.source.location,
+                since: delivery.changed_at,
+                reason: None,
+            };
+            if let Some(explanation) = self.by_alert(&place, &[Cause::Unmatched], &[]) {
+                return Some(explanation);
+            }
+
             let summary = format!("Transfer `{}` no longer exists", delivery.transfer);
             let next = "Nothing moves until another transfer takes the file";
             return Some(waiting(summary, next, delivery.changed_at));

@@ -131,9 +131,7 @@ impl TransferSource {
 
     /// Returns the part of `path` before its first date.
     pub fn fixed_path(&self) -> VirtualPath {
-        let mut folders = std::iter::successors(Some(self.path.clone()), VirtualPath::parent);
-        let is_fixed = |folder: &VirtualPath| !folder.as_bytes().windows(5).any(|part| part == b"{date");
-        folders.find(is_fixed).unwrap_or_default()
+        crate::catalog::folders::fixed_path(&self.path)
     }
 
     /// Returns `false` if the fixed starts or ends of the globs rule out that a name is selected by both.

@@ -33,6 +33,15 @@ pub enum Step {
 }
 
 impl Step {
+    /// Returns whether the content of a file decides how large the output is.
+    pub fn can_expand(&self) -> bool {
+        match self {
+            Self::PgpDecrypt(_) | Self::PgpVerify(_) | Self::Unzip(_) | Self::Convert(_) => true,
+            Self::Script(step) => step.replace,
+            Self::Scan(_) | Self::PgpEncrypt(_) | Self::PgpSign(_) | Self::Zip(_) => false,
+        }
+    }
+
     /// Returns the value of `type`.
     pub fn type_name(&self) -> &'static str {
         match self {
