@@ -1,6 +1,6 @@
 //! Reads the table of alerts for an administrator: which ones are visible, and which partners and transfers each concerns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use argosy_api::alerts as api;
@@ -16,6 +16,51 @@ use crate::scope::{Scope, Scopes};
 
 /// An alert with its ID.
 pub type AlertEntry<'a> = (&'a str, &'a Alert);
+
+/// Finds the alerts that can concern a partner or a transfer, without reading the others.
+pub struct AlertIndex<'a> {
+    alerts: Vec<AlertEntry<'a>>,
+    /// The positions in `alerts`, by each object that the alert names.
+    by_object: BTreeMap<ObjectKey, Vec<usize>>,
+}
+
+impl<'a> AlertIndex<'a> {
+    /// Indexes `alerts`.
+    pub fn new(alerts: Vec<AlertEntry<'a>>) -> Self {
+        let mut by_object = BTreeMap::<ObjectKey, Vec<usize>>::new();
+        for (position, (_, alert)) in alerts.iter().enumerate() {
+            let partner = alert.partner.iter().map(|name| ObjectKey::new(Kind::Partner, name));
+            let transfers = alert.transfers.iter().map(|name| ObjectKey::new(Kind::Transfer, name));
+            for key in partner.chain(transfers).chain([alert.subject.clone()]) {
+                by_object.entry(key).or_default().push(position);
+            }
+        }
+        Self { alerts, by_object }
+    }
+
+    /// Returns the alerts that name one of `keys`, in their original order.
+    pub fn naming(&self, keys: &[ObjectKey]) -> Vec<AlertEntry<'a>> {
+        let positions = BTreeSet::from_iter(keys.iter().filter_map(|key| self.by_object.get(key)).flatten());
+        positions.into_iter().map(|position| self.alerts[*position]).collect()
+    }
+}
+
+/// Returns the objects for which [`is_on_route`] holds.
+pub fn route_objects(name: &Name, transfer: &Transfer, destinations: &[TransferDestination]) -> Vec<ObjectKey> {
+    let mut keys = vec![
+        ObjectKey::new(Kind::Transfer, name),
+        ObjectKey::new(Kind::Storage, transfer.source.storage.name()),
+    ];
+    for to in destinations {
+        keys.extend(to.storage.as_deref().map(|name| ObjectKey::new(Kind::Storage, name)));
+        keys.extend(
+            to.as2_partner
+                .as_deref()
+                .map(|name| ObjectKey::new(Kind::Partner, name)),
+        );
+    }
+    keys
+}
 
 /// The alerts as one administrator may know them.
 pub struct AlertReader {
@@ -67,10 +112,19 @@ impl AlertReader {
         let is_limited = self.rights.tenants.is_some();
         let complete = is_limited.then(|| Scopes::find(&self.cluster, names()));
 
+        let index = AlertIndex::new(all);
         let mut by_partner = BTreeMap::new();
         for (name, scope) in &complete.as_ref().unwrap_or(scopes).by_partner {
-            let own = all.iter().filter(|(_, alert)| self.concerns(alert, name, scope));
-            by_partner.insert(name.clone(), own.copied().collect());
+            let mut keys = vec![ObjectKey::new(Kind::Partner, name)];
+            for (transfer, destinations) in &scope.transfers {
+                if let Some(transfer) = self.cluster.transfers.get(transfer) {
+                    keys.extend(route_objects(&transfer.name, &transfer.spec, destinations));
+                }
+            }
+
+            let mut own = index.naming(&keys);
+            own.retain(|(_, alert)| self.concerns(alert, name, scope));
+            by_partner.insert(name.clone(), own);
         }
         by_partner
     }

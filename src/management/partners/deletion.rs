@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use argosy_api::Problem;
 use argosy_api::partner_removal::KeptObject;
-use argosy_model::catalog::folders::{self, Place};
+use argosy_model::catalog::folders;
 use argosy_model::catalog::{
     AllowList, Kind, Object, ObjectKey, Partner, Precondition, Rights, Spec, StoragePath, Transaction,
     TransferDestination, View,
@@ -94,7 +94,7 @@ impl Builder<'_> {
     }
 
     /// Returns the folders that would go with the partner if no other transfer used them.
-    fn own_folders(&self) -> Result<Vec<Place>, Problem> {
+    fn own_folders(&self) -> Result<Vec<StoragePath>, Problem> {
         let mut after = self.view.after(&self.deletion.transaction).map_err(Problem::internal)?;
         after.transfers = Default::default();
 
@@ -104,15 +104,16 @@ impl Builder<'_> {
         };
         let plans = step.plan(&ObjectKey::new(Kind::Partner, &self.partner.name));
         let going = plans.iter().filter(|plan| plan.stays.is_none());
-        Ok(going.map(|plan| self.view.place(&plan.folder)).collect())
+        Ok(going.map(|plan| plan.folder.clone()).collect())
     }
 
     /// Stops other transfers from delivering to the partner. A file that no remaining destination takes stays in its source.
     fn remove_destinations(&mut self) -> Result<(), Problem> {
         let view = self.view;
-        let folders = self.own_folders()?;
+        let own_folders = self.own_folders()?;
+        let folders = Vec::from_iter(own_folders.iter().map(|folder| view.place(folder)));
 
-        for transfer in view.transfers.values() {
+        for transfer in view.transfers_near_partner(&self.partner.name, &own_folders) {
             let key = ObjectKey::new(Kind::Transfer, &transfer.name);
             if self.own.contains(&key) {
                 continue;
@@ -169,7 +170,8 @@ impl Builder<'_> {
         let view = self.view;
         let own = &self.partner.name;
 
-        for other in view.partners.values().filter(|other| other.name != *own) {
+        let others = view.partners.referring_to(&ObjectKey::new(Kind::Partner, own));
+        for other in others.filter(|other| other.name != *own) {
             let listed = other.spec.shares_files_with.items();
             if listed.iter().any(|name| name == own) {
                 let spec = Partner {

@@ -49,7 +49,7 @@ impl Scope {
     }
 }
 
-/// The scopes of some partners. Finding them reads each object once, however many partners there are.
+/// The scopes of some partners. Finding them reads no transfer twice, however many partners there are.
 #[derive(Default)]
 pub struct Scopes {
     /// The scope of each partner.
@@ -63,33 +63,16 @@ impl Scopes {
     pub fn find(view: &View, partners: Vec<Name>) -> Self {
         let mut this = Self::default();
 
-        for partner in partners {
-            let accounts = view.objects(Kind::Account).names_of_partner(&partner);
-            for account in accounts.iter().filter_map(|name| view.accounts.get(name)) {
-                for folder in folders_of(view, &account) {
-                    this.folders.entry(folder).or_default().insert(partner.clone());
-                }
-            }
-            let keys = accounts.iter().map(|name| ObjectKey::new(Kind::Account, name));
-            this.by_partner.entry(partner).or_default().objects.extend(keys);
+        for partner in &partners {
+            this.add_objects(view, partner);
         }
 
-        for kind in Kind::ALL {
-            if kind.metadata().allows_partner && kind != Kind::Account {
-                this.add_objects(view, kind);
-            }
-        }
-
-        for transfer in view.transfers.values() {
+        let transfers = match partners.as_slice() {
+            [only] => view.transfers_near_partner(only, &Vec::from_iter(this.folders.keys().cloned())),
+            _ => view.transfers.values().collect(),
+        };
+        for transfer in transfers {
             this.add_transfer(transfer);
-        }
-
-        for (name, expected) in view.expected_files.iter() {
-            if let Some(partner) = argosy_events::partners::of_expected_file(view, &expected.spec)
-                && let Some(scope) = this.by_partner.get_mut(&partner.name)
-            {
-                scope.expected_files.insert(name.clone());
-            }
         }
 
         // A shared step can list the keys of many partners.
@@ -102,19 +85,34 @@ impl Scopes {
         this
     }
 
-    fn add_objects(&mut self, view: &View, kind: Kind) {
-        let objects = view.objects(kind);
-        for name in objects.names(None) {
-            if let Some(partner) = objects.partner(name)
-                && let Some(scope) = self.by_partner.get_mut(&partner)
-                && let Ok(name) = Name::parse(name)
-            {
-                if kind == Kind::Storage {
-                    let root = StoragePath::new(&name, &VirtualPath::root());
-                    self.folders.entry(root).or_default().insert(partner);
+    fn add_objects(&mut self, view: &View, partner: &Name) {
+        let scope = self.by_partner.entry(partner.clone()).or_default();
+        let mut folders = Vec::new();
+
+        for key in view.objects_of_partner(partner) {
+            match key.kind {
+                Kind::Account => {
+                    let account = view.accounts.get(&key.name);
+                    folders.extend(account.iter().flat_map(|account| folders_of(view, account)));
                 }
-                scope.objects.insert(ObjectKey { kind, name });
+                Kind::Storage => folders.push(StoragePath::new(&key.name, &VirtualPath::root())),
+                Kind::ExpectedFile => {
+                    scope.expected_files.insert(key.name.clone());
+                }
+                _ => {}
             }
+
+            for expected in view.expected_files.referring_to(&key) {
+                let owner = argosy_events::partners::of_expected_file(view, &expected.spec);
+                if owner.is_some_and(|owner| owner.name == *partner) {
+                    scope.expected_files.insert(expected.name.clone());
+                }
+            }
+            scope.objects.insert(key);
+        }
+
+        for folder in folders {
+            self.folders.entry(folder).or_default().insert(partner.clone());
         }
     }
 

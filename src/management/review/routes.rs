@@ -209,7 +209,13 @@ impl Report<'_> {
         let predicate = format!("miss the files that transfer `{transfer}` no longer delivers");
         self.say(Code::FilesNotRouted, subjects, &predicate);
 
-        for expected in after.expected_files.values() {
+        let mut sources = BTreeSet::from_iter(reached.iter().map(|name| ObjectKey::new(Kind::Transfer, name)));
+        for output in &folders {
+            let users = after.folder_sharers(output, Role::MOUNTED).map(|user| user.key);
+            sources.extend(users.filter(|key| key.kind == Kind::Account));
+        }
+
+        for expected in sources.iter().flat_map(|key| after.expected_files.referring_to(key)) {
             let spec = &expected.spec;
             let watched = spec.account.as_deref().and_then(|account| {
                 let account = after.accounts.get(account)?;
@@ -297,7 +303,7 @@ impl Report<'_> {
     /// Warns of what a disabled partner does to transfers, beyond making its own files wait.
     fn stalled_transfers(&mut self, partner: &Name) {
         let after = self.after;
-        for transfer in after.transfers.values() {
+        for transfer in after.transfers_near_partner(partner, &[]) {
             let mut destinations = transfer.spec.destinations.iter();
             if let Some((cause, effect)) = argosy_partners::disabled::side_effect(after, &transfer.spec)
                 && (cause == partner || destinations.any(|to| after.disabled_partner_at(to) == Some(partner)))

@@ -1,11 +1,13 @@
 //! Which transfers stop, and which files lose a protection.
 
+use std::sync::Arc;
+
 use argosy_api::findings::FindingCode as Code;
 use argosy_events::prose::format_time;
 use argosy_model::catalog::{
-    AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, ObjectKey, Partner, Pause, PgpKey, Resource,
-    ScanFailurePolicy, Scanner, Script, Spec, Step, Storage, StorageBackend, StorageKey, StoragePath, Transfer,
-    TransferDestination, TransferMode, VaultServer,
+    AfterDelivery, As2Receipt, As2Settings, Calendar, FtpSecurity, Kind, Object, ObjectKey, Partner, Pause, PgpKey,
+    Resource, ScanFailurePolicy, Scanner, Script, Spec, Step, Storage, StorageBackend, StorageKey, StoragePath,
+    Transfer, TransferDestination, TransferMode, VaultServer,
 };
 use argosy_model::ids::Name;
 
@@ -62,9 +64,18 @@ impl Protection {
 impl Report<'_> {
     /// Names the matching transfers that exist before and after the change.
     pub fn transfers_where(&self, matches: &dyn Fn(&Transfer) -> bool) -> Vec<Subject> {
-        let all = self.after.transfers.values();
+        self.transfers_among(self.after.transfers.values().collect(), matches)
+    }
+
+    /// Like [`Self::transfers_where`], if only the `candidates` can match.
+    fn transfers_among(
+        &self,
+        candidates: Vec<&Arc<Object<Transfer>>>,
+        matches: &dyn Fn(&Transfer) -> bool,
+    ) -> Vec<Subject> {
+        let all = candidates.into_iter();
         let found =
-            all.filter(|transfer| self.before.transfers.contains_key(&transfer.name) && matches(&transfer.spec));
+            all.filter(|transfer| matches(&transfer.spec) && self.before.transfers.contains_key(&transfer.name));
         found
             .flat_map(|transfer| self.one(Kind::Transfer, &transfer.name))
             .collect()
@@ -72,7 +83,8 @@ impl Report<'_> {
 
     /// Names the transfers that use a storage, or that send to a partner over AS2.
     pub fn transfers_using(&self, key: &ObjectKey) -> Vec<Subject> {
-        self.transfers_where(&|transfer| match key.kind {
+        let users = self.after.transfers.referring_to(key).collect();
+        self.transfers_among(users, &|transfer| match key.kind {
             Kind::Partner => transfer
                 .destinations
                 .iter()
@@ -237,7 +249,8 @@ impl Report<'_> {
         }
 
         if new.read_only && !old.read_only {
-            let writers = self.transfers_where(&|transfer| {
+            let users = self.after.transfers.referring_to(&key).collect();
+            let writers = self.transfers_among(users, &|transfer| {
                 let uses = transfer.storages().filter(|storage| *storage == name).count();
                 let only_reads = transfer.source.storage == *name && transfer.after == AfterDelivery::Keep;
                 uses > usize::from(only_reads)
@@ -362,10 +375,12 @@ impl Report<'_> {
         let company = &subject[0].words;
         let Some(new) = new else {
             let after = self.after;
-            let paused =
-                self.transfers_where(&|transfer| !transfer.paused && after.partner_pausing(transfer) == Some(name));
+            let near = after.transfers_near_partner(name, &[]);
+            let paused = self.transfers_among(near.clone(), &|transfer| {
+                !transfer.paused && after.partner_pausing(transfer) == Some(name)
+            });
             self.say(Code::WorkStops, paused, STOPS);
-            let waiting = self.transfers_where(&|transfer| {
+            let waiting = self.transfers_among(near, &|transfer| {
                 after.partner_pausing(transfer).is_none()
                     && transfer
                         .destinations

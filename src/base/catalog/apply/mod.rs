@@ -396,19 +396,7 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     integrity::check_new_names(view, &next, &touched)?;
     rules::folders::check(view, &next, &touched)?;
     rules::encryption::check(view, &next, &touched, &command.transaction)?;
-
-    if touched
-        .keys()
-        .any(|key| matches!(key.kind, Kind::Partner | Kind::Certificate))
-    {
-        rules::as2::check_partners(&next)?;
-    }
-    if touched
-        .keys()
-        .any(|key| matches!(key.kind, Kind::Partner | Kind::Transfer))
-    {
-        rules::as2::check_destinations(&next)?;
-    }
+    rules::as2::check(&next, &touched)?;
 
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;

@@ -37,24 +37,31 @@ pub(super) fn follow(before: &View, next: &mut View, touched: &Touched, at: Unix
 
 /// Returns the accounts and expected files whose suspension may start or end.
 fn affected(before: &View, next: &View, touched: &Touched) -> BTreeSet<ObjectKey> {
-    let mut keys = BTreeSet::new();
-    let mut may_affect_expected_files = false;
+    let mut pending = Vec::new();
     for key in touched.keys() {
         let is_stopped = |view: &View| view.disabled_partner_of(key.kind, &key.name).is_some();
         let has_switched = is_stopped(before) != is_stopped(next);
-        may_affect_expected_files |= has_switched || key.kind == Kind::Transfer;
-        if has_switched && key.kind == Kind::Partner {
-            keys.extend(next.objects_of_partner(&key.name));
+        if has_switched || key.kind == Kind::Transfer {
+            pending.push(key.clone());
         }
+        if has_switched && key.kind == Kind::Partner {
+            pending.extend(next.objects_of_partner(&key.name));
+        }
+    }
+
+    // An expected file depends on its account or its transfer, and a transfer on the storage of its source.
+    let mut keys = BTreeSet::from_iter(touched.keys().cloned());
+    while let Some(key) = pending.pop() {
         keys.insert(key.clone());
+
+        let kind = match key.kind {
+            Kind::Storage => Kind::Transfer,
+            Kind::Account | Kind::Transfer => Kind::ExpectedFile,
+            _ => continue,
+        };
+        pending.extend(next.objects(kind).referrers(&key).map(|name| ObjectKey { kind, name }));
     }
-    if may_affect_expected_files {
-        keys.extend(
-            next.expected_files
-                .keys()
-                .map(|name| ObjectKey::new(Kind::ExpectedFile, name)),
-        );
-    }
+
     keys.retain(|key| matches!(key.kind, Kind::Account | Kind::ExpectedFile));
     keys
 }

@@ -2,12 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use argosy_model::catalog::{Rotatable, View, Violation};
+use argosy_model::catalog::{Kind, ObjectKey, Rotatable, View, Violation};
 use argosy_model::x509::{self, KeyKind};
 
+use super::transfers;
+use crate::apply::Touched;
+
+/// Checks every rule about AS2 that the changes in `touched` could have broken.
+pub(crate) fn check(next: &View, touched: &Touched) -> Result<(), Violation> {
+    let is_relevant = |key: &ObjectKey| match key.kind {
+        Kind::Partner => next.as2_settings(&key.name).is_some(),
+        kind => kind == Kind::Certificate,
+    };
+    if touched.keys().any(is_relevant) {
+        check_partners(next)?;
+    }
+
+    check_destinations(next, touched)
+}
+
 /// Checks that every partner to which a transfer sends has AS2 settings.
-pub(crate) fn check_destinations(view: &View) -> Result<(), Violation> {
-    for transfer in view.transfers.values() {
+fn check_destinations(view: &View, touched: &Touched) -> Result<(), Violation> {
+    for transfer in transfers::affected(view, touched, Kind::Partner) {
         for destination in &transfer.spec.destinations {
             if let Some(partner) = destination.as2_partner.as_deref()
                 && view.as2_settings(partner).is_none()
@@ -23,7 +39,7 @@ pub(crate) fn check_destinations(view: &View) -> Result<(), Violation> {
 }
 
 /// Checks that a message identifies one partner, that our certificates are fit for AS2, and that no partner weakens another.
-pub(crate) fn check_partners(view: &View) -> Result<(), Violation> {
+fn check_partners(view: &View) -> Result<(), Violation> {
     let mut names = BTreeSet::new();
     let mut first_users = BTreeMap::new();
     for (partner, spec) in view.partners_with_as2() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use argosy_model::access::Access;
 use argosy_model::catalog::folders::{FolderUse, Role};
 use argosy_model::catalog::{
-    Account, Kind, Object, ObjectKey, Operation, Step, StoragePath, Transfer, View, Violation, inherit,
+    Account, Kind, Object, ObjectKey, Operation, Step, StoragePath, Transfer, View, Violation,
 };
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -95,7 +95,7 @@ fn dependents(before: &View, next: &View, key: &ObjectKey) -> Vec<ObjectKey> {
             Vec::from_iter(members.map(|account| ObjectKey::new(Kind::Account, &account.name)))
         }
         Kind::Partner if old.is_some() && old != new => {
-            let senders = next.transfers.values();
+            let senders = next.transfers.referring_to(key);
             let senders = senders.filter(|transfer| as2_partners(&transfer.spec).any(|partner| partner == name));
 
             let mut keys = next.objects_of_partner(name);
@@ -108,20 +108,22 @@ fn dependents(before: &View, next: &View, key: &ObjectKey) -> Vec<ObjectKey> {
 
 /// Returns the accounts of partners that inherit from `group`.
 fn partner_members(view: &View, group: &Name) -> Vec<Arc<Object<Account>>> {
-    let accounts = view.objects(Kind::Account);
-    let names = view
-        .partners
-        .keys()
-        .flat_map(|partner| accounts.names_of_partner(partner));
+    let mut members = BTreeMap::new();
+    let mut visited = BTreeSet::from([group.clone()]);
+    let mut pending = vec![ObjectKey::new(Kind::Group, group)];
 
-    let is_member = |account: &Arc<Object<Account>>| {
-        let groups = inherit::groups(view, &account.spec).unwrap_or_default();
-        groups.iter().any(|inherited| inherited.name == *group)
-    };
-    names
-        .filter_map(|name| view.accounts.get(&name))
-        .filter(is_member)
-        .collect()
+    while let Some(key) = pending.pop() {
+        for account in view.accounts.partner_members(&key.name) {
+            members.insert(account.name.clone(), account);
+        }
+
+        for child in view.groups.referring_to(&key) {
+            if visited.insert(child.name.clone()) {
+                pending.push(ObjectKey::new(Kind::Group, &child.name));
+            }
+        }
+    }
+    members.into_values().collect()
 }
 
 fn as2_partners(transfer: &Transfer) -> impl Iterator<Item = &Name> {

@@ -9,6 +9,7 @@ use argosy_model::catalog::{
 };
 use argosy_model::ids::{Name, skeleton};
 
+use super::transfers;
 use crate::apply::Touched;
 
 /// Checks every rule that the changes in `touched` could have broken.
@@ -64,9 +65,7 @@ pub(crate) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
         check_folder_templates(next)?;
     }
 
-    if touches(&[Kind::Transfer, Kind::PgpKey]) {
-        check_private_pgp_keys(next)?;
-    }
+    check_private_pgp_keys(next, touched)?;
 
     if next.bans.len() > MAX_BANS {
         return Err(Violation::TooManyBans.into());
@@ -85,7 +84,6 @@ pub(crate) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
 
 /// Checks that no name that `before` does not have can be mistaken for another.
 pub(crate) fn check_new_names(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
-    let mut skeletons: BTreeMap<Kind, BTreeMap<String, &str>> = BTreeMap::new();
     for (key, _) in touched.iter().filter(|(_, put)| put.is_some()) {
         let name = key.name.as_str();
         let known = before.objects(key.kind);
@@ -100,23 +98,14 @@ pub(crate) fn check_new_names(before: &View, next: &View, touched: &Touched) -> 
             _ if known.revision(name).is_some() => None,
             // The cluster chooses such names too.
             Kind::Ban | Kind::JoinToken | Kind::StorageKey | Kind::Totp => None,
-            Kind::Account => next
-                .accounts
-                .confusable_with(name)
-                .map(Name::as_str)
-                .find(|other| comparable(other) == comparable(name)),
             kind => {
-                let remaining = known
-                    .names(None)
-                    .filter(|name| next.objects(kind).revision(name).is_some());
-                let index = || remaining.map(|name| (comparable(name), name)).collect();
-                skeletons
-                    .entry(kind)
-                    .or_insert_with(index)
-                    .insert(comparable(name), name)
+                // Of two new names, the later one is refused.
+                let has_priority = |other: &str| other < name || known.revision(other).is_some();
+                let mut others = next.objects(kind).similar_names(name).into_iter();
+                others.find(|other| has_priority(other.as_str()) && comparable(other.as_str()) == comparable(name))
             }
         };
-        if let Some(Ok(other)) = similar.map(Name::parse) {
+        if let Some(other) = similar.cloned() {
             return Err(Violation::ConfusableName {
                 key: key.clone(),
                 other,
@@ -128,8 +117,8 @@ pub(crate) fn check_new_names(before: &View, next: &View, touched: &Touched) -> 
 }
 
 /// Checks that every step that signs or decrypts has a private key.
-fn check_private_pgp_keys(view: &View) -> Result<(), Violation> {
-    for transfer in view.transfers.values() {
+fn check_private_pgp_keys(view: &View, touched: &Touched) -> Result<(), Violation> {
+    for transfer in transfers::affected(view, touched, Kind::PgpKey) {
         for key in transfer.spec.all_steps().flat_map(|step| step.private_keys()) {
             if view
                 .pgp_keys

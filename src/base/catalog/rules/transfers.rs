@@ -1,10 +1,13 @@
 //! Rules that involve transfers and their storages: no transfer writes where it may not, or gets its own files back.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use argosy_model::catalog::folders::{FolderUse, Role};
 use argosy_model::catalog::{AfterDelivery, Kind, Object, StoragePath, Transfer, View, Violation};
 use argosy_model::ids::Name;
+
+use crate::apply::Touched;
 
 /// Checks the transfer `name`.
 pub(super) fn check(view: &View, name: &Name) -> Result<(), Violation> {
@@ -19,19 +22,42 @@ pub(super) fn check(view: &View, name: &Name) -> Result<(), Violation> {
 
     check_unpacking(view, transfer)?;
     for output in transfer.spec.outputs() {
-        for user in view.folder_sharers(&output, &[Role::Destination]) {
-            let Some(other) = view.transfers.get(&user.key.name) else {
-                continue;
-            };
+        // All partners can deliver to one folder, so only the writers that a rule concerns are read.
+        let writers = |roles: &'static [Role]| {
+            let users = view.folder_sharers(&output, roles);
+            Vec::from_iter(users.filter_map(|user| view.transfers.get(&user.key.name)))
+        };
 
-            check_release(view, transfer, other)?;
-            check_release(view, other, transfer)?;
+        if transfer.spec.require_release {
+            for other in writers(&[Role::Destination]) {
+                check_release(view, transfer, other)?;
+            }
+        } else {
+            for other in writers(&[Role::ReleaseDestination]) {
+                check_release(view, other, transfer)?;
+            }
+        }
+
+        for other in writers(&[Role::UnpackDestination]) {
             if other.spec.partner != transfer.spec.partner {
                 check_unpacking(view, other)?;
             }
         }
     }
     Ok(())
+}
+
+/// Returns, in order, the transfers in `touched`, and those that refer to one of its objects of `kind`.
+pub(super) fn affected<'a>(view: &'a View, touched: &Touched, kind: Kind) -> Vec<&'a Arc<Object<Transfer>>> {
+    let mut names = BTreeSet::new();
+    for key in touched.keys() {
+        if key.kind == Kind::Transfer {
+            names.insert(key.name.clone());
+        } else if key.kind == kind {
+            names.extend(view.objects(Kind::Transfer).referrers(key));
+        }
+    }
+    names.iter().filter_map(|name| view.transfers.get(name)).collect()
 }
 
 /// Checks the transfers that the quota or the folders of the partner `name` concern.

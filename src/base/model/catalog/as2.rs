@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::fields::parse_pem;
+use crate::catalog::labels::Label;
 use crate::catalog::limits::MAX_TENANT_AS2_MESSAGE_BYTES;
 use crate::catalog::{Account, Certificate, ClientTls, FieldError, HttpUrl, Object, Partner, Ref, Secret, View};
 use crate::clock::UnixMillis;
@@ -489,7 +490,14 @@ impl View {
 
     /// Iterates over the partners that have AS2 settings, including disabled ones.
     pub fn partners_with_as2(&self) -> impl Iterator<Item = (&Object<Partner>, &As2Settings)> {
-        let partners = self.partners.values();
+        let partners = self.partners.labelled(Label::As2);
         partners.filter_map(|partner| Some((&**partner, partner.spec.as2.as_ref()?)))
+    }
+
+    /// Returns the partner that has the AS2 name `from` and knows us as `to`, even if it is disabled.
+    pub fn as2_sender(&self, from: &str, to: &str) -> Option<&Object<Partner>> {
+        let mut partners = self.partners.labelled(Label::As2Name(from.into()));
+        let partner = partners.find(|partner| partner.spec.as2.as_ref().is_some_and(|as2| as2.local_name == to))?;
+        Some(partner)
     }
 }

@@ -15,6 +15,7 @@ pub mod fields;
 pub mod folders;
 pub mod history;
 pub mod inherit;
+mod labels;
 pub mod limits;
 mod memo;
 mod object_id;

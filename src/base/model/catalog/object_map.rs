@@ -11,8 +11,9 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 
 use super::folders::{FolderIndex, FolderUse};
+use super::labels::{Label, LabelIndex, skeleton_hash};
 use super::view::{Changed, ObjectStore};
-use super::{Object, ObjectId, Pause, Registered, Spec, TenantSet};
+use super::{Object, ObjectId, ObjectKey, Pause, Registered, Spec, TenantSet};
 use crate::ids::Name;
 
 /// The objects of one kind, by name. Cloning is O(1).
@@ -22,14 +23,19 @@ use crate::ids::Name;
 pub struct ObjectMap<T> {
     entries: OrdMap<Name, Entry>,
     folders: FolderIndex,
+    labels: LabelIndex,
     suspended: OrdSet<Name>,
     pauses: OrdSet<(Pause, Name)>,
     kind: PhantomData<T>,
 }
 
-/// Holds an `Arc<Object<T>>`, where `T` is the kind of its map.
 #[derive(Debug, Clone)]
-struct Entry(Arc<dyn AnyObject>);
+struct Entry {
+    /// An `Arc<Object<T>>`, where `T` is the kind of its map.
+    object: Arc<dyn AnyObject>,
+    /// Retained, because deriving them is slow.
+    labels: Arc<[Label]>,
+}
 
 trait AnyObject: Any + Debug + Send + Sync {
     fn revision(&self) -> u64;
@@ -61,13 +67,13 @@ impl<T: Registered> AnyObject for Arc<Object<T>> {
 
 impl Entry {
     fn downcast<T: 'static>(&self) -> Option<&Arc<Object<T>>> {
-        (&*self.0 as &dyn Any).downcast_ref()
+        (&*self.object as &dyn Any).downcast_ref()
     }
 }
 
 impl PartialEq for Entry {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.0.equals(other)
+        Arc::ptr_eq(&self.object, &other.object) || self.object.equals(other)
     }
 }
 
@@ -78,6 +84,7 @@ impl<T> Default for ObjectMap<T> {
         Self {
             entries: OrdMap::new(),
             folders: FolderIndex::default(),
+            labels: LabelIndex::default(),
             suspended: OrdSet::new(),
             pauses: OrdSet::new(),
             kind: PhantomData,
@@ -117,6 +124,15 @@ impl<T: Registered> ObjectMap<T> {
         self.suspended.iter().filter_map(|name| self.get(name))
     }
 
+    /// Iterates in order over the objects that refer to `key`, without reading the others.
+    pub fn referring_to<'a>(&'a self, key: &ObjectKey) -> impl Iterator<Item = &'a Arc<Object<T>>> + use<'a, T> {
+        self.labelled(Label::RefersTo(key.clone()))
+    }
+
+    pub(super) fn labelled(&self, label: Label) -> impl Iterator<Item = &Arc<Object<T>>> {
+        self.labels.names(label).filter_map(|name| self.get(name))
+    }
+
     /// Returns the longest [pause](super::Resource::pause_setting) of any object, without reading the objects.
     pub fn longest_pause(&self) -> Option<Pause> {
         self.pauses.get_max().map(|(pause, _)| *pause)
@@ -139,7 +155,14 @@ impl<T: Registered> ObjectMap<T> {
 
     /// Inserts or replaces the object `name`.
     pub fn insert(&mut self, name: Name, object: Arc<Object<T>>) {
+        let spec: Spec = object.spec.clone().into();
+        let labels = Label::all_of(&name, &spec);
+        self.insert_labelled(name, object, labels);
+    }
+
+    fn insert_labelled(&mut self, name: Name, object: Arc<Object<T>>, labels: Arc<[Label]>) {
         self.unindex(name.as_str());
+        self.labels.insert(&name, &labels);
         self.folders.insert(&object.name, &object.spec);
         if object.spec.is_suspended() {
             self.suspended.insert(object.name.clone());
@@ -147,7 +170,9 @@ impl<T: Registered> ObjectMap<T> {
         if let Some(pause) = object.spec.pause_setting() {
             self.pauses.insert((pause, object.name.clone()));
         }
-        self.entries.insert(name, Entry(Arc::new(object)));
+
+        let object: Arc<dyn AnyObject> = Arc::new(object);
+        self.entries.insert(name, Entry { object, labels });
     }
 
     /// Removes the object `name`, and returns whether it existed.
@@ -157,6 +182,10 @@ impl<T: Registered> ObjectMap<T> {
     }
 
     fn unindex(&mut self, name: &str) {
+        if let Some((name, entry)) = self.entries.get_key_value(name) {
+            self.labels.remove(name, &entry.labels);
+        }
+
         if let Some(old) = self.get(name).cloned() {
             self.folders.remove(&old.name, &old.spec);
             self.suspended.remove(&old.name);
@@ -190,19 +219,27 @@ impl<T: Registered> ObjectStore for ObjectMap<T> {
     }
 
     fn tenant(&self, name: &str) -> Option<Name> {
-        self.entries.get(name)?.0.tenant().cloned()
+        self.entries.get(name)?.object.tenant().cloned()
     }
 
     fn names_in(&self, tenants: &TenantSet) -> Vec<&str> {
-        names_in(&self.entries, tenants)
+        names_in(&self.labels, tenants)
     }
 
     fn partner(&self, name: &str) -> Option<Name> {
-        self.entries.get(name)?.0.partner().cloned()
+        self.entries.get(name)?.object.partner().cloned()
     }
 
     fn names_of_partner(&self, partner: &Name) -> Vec<Name> {
-        names_of_partner(&self.entries, partner)
+        self.labels.names(Label::Partner(partner.clone())).cloned().collect()
+    }
+
+    fn referrers<'a>(&'a self, key: &'a ObjectKey) -> Box<dyn Iterator<Item = Name> + 'a> {
+        Box::new(self.labels.names(Label::RefersTo(key.clone())).cloned())
+    }
+
+    fn similar_names<'a>(&'a self, name: &'a str) -> Vec<&'a Name> {
+        self.labels.names(Label::Skeleton(skeleton_hash(name))).collect()
     }
 
     fn folders(&self, name: &str) -> Vec<FolderUse> {
@@ -216,6 +253,14 @@ impl<T: Registered> ObjectStore for ObjectMap<T> {
     fn store(&mut self, object: &Object<Spec>, _row: &Arc<[u8]>) {
         if let Some(spec) = T::from_spec(&object.spec) {
             self.insert(object.name.clone(), Arc::new(object.clone().map_spec(|_| spec.clone())));
+        }
+    }
+
+    fn copy_from(&mut self, source: &Self, name: &str) {
+        if let Some((name, entry)) = source.entries.get_key_value(name)
+            && let Some(object) = entry.downcast::<T>()
+        {
+            self.insert_labelled(name.clone(), object.clone(), entry.labels.clone());
         }
     }
 
@@ -233,22 +278,20 @@ fn names<'a>(entries: &'a OrdMap<Name, Entry>, after: Option<&Name>) -> Box<dyn 
     Box::new(entries.range((from, Bound::Unbounded)).map(|(name, _)| name.as_str()))
 }
 
-fn names_in<'a>(entries: &'a OrdMap<Name, Entry>, tenants: &TenantSet) -> Vec<&'a str> {
-    let own = entries
-        .iter()
-        .filter(|(_, entry)| entry.0.tenant().is_some_and(|tenant| tenants.contains(tenant)));
-    own.map(|(name, _)| name.as_str()).collect()
-}
+fn names_in<'a>(labels: &'a LabelIndex, tenants: &TenantSet) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    for tenant in tenants {
+        names.extend(labels.names(Label::Tenant(tenant.clone())).map(Name::as_str));
+    }
 
-fn names_of_partner(entries: &OrdMap<Name, Entry>, partner: &Name) -> Vec<Name> {
-    let own = entries.iter().filter(|(_, entry)| entry.0.partner() == Some(partner));
-    own.map(|(name, _)| name.clone()).collect()
+    names.sort_unstable();
+    names
 }
 
 fn changed(entries: &OrdMap<Name, Entry>, next: &OrdMap<Name, Entry>) -> Vec<Changed> {
     let changes = entries.diff(next).map(|difference| match difference {
         DiffItem::Add(name, entry) | DiffItem::Update { new: (name, entry), .. } => {
-            (name.clone(), Some(entry.0.revision()))
+            (name.clone(), Some(entry.object.revision()))
         }
         DiffItem::Remove(name, _) => (name.clone(), None),
     });

@@ -1,8 +1,12 @@
 //! Lookups of the objects that belong to a partner.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use super::folders::{FolderUser, Relation, Role};
 use super::{Account, Kind, Object, ObjectKey, Partner, Ref, StoragePath, Transfer, TransferDestination, View};
 use crate::ids::Name;
+use crate::path::VirtualPath;
 
 impl Object<Partner> {
     /// Returns the name of the company, or else that of the object.
@@ -55,6 +59,29 @@ impl View {
             keys.extend(names.into_iter().map(|name| ObjectKey { kind, name }));
         }
         keys
+    }
+
+    /// Returns, in order, the transfers that name `partner`, or that use a folder which overlaps one of its folders,
+    /// its storages, the homes and mounts of its accounts, or the `further` folders.
+    pub fn transfers_near_partner(&self, partner: &Name, further: &[StoragePath]) -> Vec<&Arc<Object<Transfer>>> {
+        let key = ObjectKey::new(Kind::Partner, partner);
+        let mut names = BTreeSet::from_iter(self.objects(Kind::Transfer).referrers(&key));
+
+        let mut folders = BTreeSet::from_iter(further.iter().cloned());
+        for own in self.objects_of_partner(partner).into_iter().chain([key]) {
+            if own.kind == Kind::Storage {
+                folders.insert(StoragePath::new(&own.name, &VirtualPath::root()));
+            } else if own.kind != Kind::Transfer {
+                let uses = self.objects(own.kind).folders(own.name.as_str());
+                folders.extend(uses.into_iter().map(|used| used.folder));
+            }
+        }
+
+        for folder in &folders {
+            let users = self.folder_users(folder, Relation::ANY, &[Role::Source, Role::Destination]);
+            names.extend(users.map(|user| user.key.name));
+        }
+        names.iter().filter_map(|name| self.transfers.get(name)).collect()
     }
 
     /// Returns the name of the partner that an object is or belongs to, if that partner is disabled.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::folders::{FolderUse, Place};
+use super::folders::{FolderUse, Place, Role};
 use super::{AdminRole, Kind, ObjectKey, Pause, Secret, Spec};
 use crate::ids::Name;
 use crate::schema;
@@ -49,6 +49,11 @@ pub trait Resource:
 
     /// Returns the folders that the object names, for the index.
     fn folders(&self) -> Vec<FolderUse> {
+        Vec::new()
+    }
+
+    /// Returns the special roles under which its destinations are indexed too.
+    fn destination_roles(&self) -> Vec<Role> {
         Vec::new()
     }
 
@@ -334,6 +339,13 @@ macro_rules! registry {
             pub fn objects_mut(&mut self, kind: Kind) -> &mut dyn ObjectStore {
                 match kind {
                     $(Kind::$type => &mut self.$field,)*
+                }
+            }
+
+            /// Inserts an object of `source`, if it exists.
+            pub(crate) fn copy_from(&mut self, source: &Self, kind: Kind, name: &str) {
+                match kind {
+                    $(Kind::$type => self.$field.copy_from(&source.$field, name),)*
                 }
             }
 

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{
-    AdminRole, AllowList, Kind, Object, ObjectId, ObjectKey, Ref, Service, Settings, Spec, StoragePath, Tenant,
-    TotpOwner, View,
+    AdminRole, AllowList, Kind, Object, ObjectId, ObjectKey, Ref, Service, Settings, StoragePath, Tenant, TotpOwner,
+    View,
 };
 use crate::ids::{Name, skeleton};
 use crate::path::fold_case;
@@ -151,13 +151,8 @@ impl View {
             .into_iter()
             .filter(|kind| kind.metadata().allows_tenant && *kind != Kind::Account)
         {
-            for object in self
-                .objects(kind)
-                .names_in(tenants)
-                .into_iter()
-                .filter_map(|name| self.objects(kind).object(name))
-            {
-                view.copy(&object);
+            for name in self.objects(kind).names_in(tenants) {
+                view.copy_from(self, kind, name);
             }
         }
 
@@ -168,7 +163,7 @@ impl View {
             let Some(object) = self.object(&key) else {
                 continue;
             };
-            view.copy(&object);
+            view.copy_from(self, key.kind, key.name.as_str());
 
             // What a shared group inherits also decides the access of its members.
             let is_inherited = |to: &ObjectKey| to.kind == Kind::Group;
@@ -210,11 +205,6 @@ impl View {
         }
 
         view
-    }
-
-    /// Adds an object that is not an account.
-    fn copy(&mut self, object: &Object<Spec>) {
-        self.objects_mut(object.spec.kind()).store(object, &Arc::default());
     }
 
     /// Returns a service without the users that this view lacks, or `None` if it is only for others.

@@ -118,6 +118,12 @@ pub trait ObjectStore {
     /// Returns the names of the objects that belong to `partner`, in order.
     fn names_of_partner(&self, partner: &Name) -> Vec<Name>;
 
+    /// Iterates in order over the names of the objects that refer to `key`.
+    fn referrers<'a>(&'a self, key: &'a ObjectKey) -> Box<dyn Iterator<Item = Name> + 'a>;
+
+    /// Returns at least the other names that can be mistaken for `name`, in order.
+    fn similar_names<'a>(&'a self, name: &'a str) -> Vec<&'a Name>;
+
     /// Returns the folders that the object `name` uses.
     fn folders(&self, name: &str) -> Vec<FolderUse>;
 
@@ -131,6 +137,16 @@ pub trait ObjectStore {
 
     /// Inserts or replaces an object, given both decoded and as its row.
     fn store(&mut self, object: &Object<Spec>, row: &Arc<[u8]>);
+
+    /// Inserts the object `name` of `source`, if there is one.
+    fn copy_from(&mut self, source: &Self, name: &str)
+    where
+        Self: Sized,
+    {
+        if let Some(object) = source.object(name) {
+            self.store(&object, &source.row(name).unwrap_or_default());
+        }
+    }
 
     /// Removes the object `name`, and returns whether it existed.
     fn delete(&mut self, name: &str) -> bool;
@@ -246,13 +262,9 @@ impl View {
         let kinds = Kind::ALL
             .into_iter()
             .filter(|kind| kind.referenced_kinds().contains(&key.kind));
-        kinds.flat_map(|kind| {
-            let candidates = self.objects(kind).mentioning(key.name.as_str());
-            let found = candidates.filter(|object| object.spec.references().contains(key));
-            found.map(move |object| ObjectKey {
-                kind,
-                name: object.name,
-            })
+        kinds.flat_map(move |kind| {
+            let names = self.objects(kind).referrers(key);
+            names.map(move |name| ObjectKey { kind, name })
         })
     }
 

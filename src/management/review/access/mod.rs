@@ -15,7 +15,8 @@ use argosy_model::catalog::inherit::RuleSet;
 use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::catalog::{
     Account, AllowList, GrantScope, Hours, IdentityProvider, Kind, Network, Object, ObjectKey, Operation, Operations,
-    Pattern, RequiredAuth, Restrictions, Rights, StaticDefault, TenantSet, USERNAME_PLACEHOLDER, View, inherit,
+    Pattern, RequiredAuth, Restrictions, Rights, StaticDefault, StoragePath, TenantSet, USERNAME_PLACEHOLDER, View,
+    inherit,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::ExternalIdentity;
@@ -227,10 +228,11 @@ fn concerns_all_users(views: [&Arc<View>; 2], key: &ObjectKey) -> bool {
         Kind::Group | Kind::Tenant => views.iter().all(|view| view.contains(key.kind, name)),
         Kind::Storage => match views.map(|view| view.storages.get(name).map(|storage| &storage.spec)) {
             [Some(old), Some(new)] => {
-                old.location() != new.location()
+                let differs = old.location() != new.location()
                     || old.scanner != new.scanner
                     || old.read_only != new.read_only
-                    || old.ignores_case() != new.ignores_case()
+                    || old.ignores_case() != new.ignores_case();
+                differs && views.iter().any(|view| is_mounted(view, name))
             }
             _ => false,
         },
@@ -246,6 +248,12 @@ fn concerns_all_users(views: [&Arc<View>; 2], key: &ObjectKey) -> bool {
         Kind::Settings => views[0].settings().mfa != views[1].settings().mfa,
         _ => false,
     }
+}
+
+/// Returns whether a home or a mount has files of `storage`. The server of a partner usually has none.
+fn is_mounted(view: &View, storage: &Name) -> bool {
+    let root = StoragePath::new(storage, &VirtualPath::root());
+    view.folder_users(&root, Relation::ANY, Role::MOUNTED).next().is_some()
 }
 
 /// Compares a user in no mapped group, one in each of them, and one in all.

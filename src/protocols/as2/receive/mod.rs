@@ -127,10 +127,7 @@ impl As2 {
         let view = self.node.view();
         self.budgets[ingress].forget_deleted(&view);
 
-        let found = view
-            .partners_with_as2()
-            .find(|(_, as2)| as2.partner_name == from && as2.local_name == to);
-        let Some(partner) = found.and_then(|(partner, _)| As2Partner::new(partner)) else {
+        let Some(partner) = view.as2_sender(&from, &to).and_then(As2Partner::new) else {
             let reason = format!(
                 "no partner sends as `{}` to `{}`",
                 excerpt(&from, 128),

@@ -74,6 +74,12 @@ fn crossings() -> Vec<Vec<Transaction>> {
             login("bolt", json!({ "groups": ["g"] })),
             group(json!([mount("/p", "read")])),
         ],
+        vec![
+            group(json!([])),
+            change(Kind::Group, "child", json!({ "groups": ["g"] })),
+            login("bolt", json!({ "groups": ["child"] })),
+            group(json!([mount("/p", "read")])),
+        ],
     ]
 }
 

@@ -170,3 +170,36 @@ fn time_in_which_a_partner_is_disabled_does_not_count() {
     catalog.apply(day(100), delete(Kind::Account, "recent"));
     assert!(catalog.view().operational.suspensions.is_empty());
 }
+
+#[test]
+fn expected_file_is_suspended_through_the_source_of_its_transfer() {
+    let server = |partner: Option<&str>| {
+        let spec = json!({"type": "sftp", "host": "acme.example", "username": "us", "partner": partner});
+        set(Kind::Storage, "server", spec)
+    };
+    let pull = |storage: &str| {
+        let source = json!({"storage": storage, "path": "/out"});
+        let to = json!({"storage": "files", "path": "/erp"});
+        set(Kind::Transfer, "pull", json!({"source": source, "destinations": [to]}))
+    };
+    let daily = json!({"transfer": "pull", "cron": "0 6 * * *"});
+
+    let mut fixture = Fixture::new();
+    apply_all(&mut fixture, [enable(true), server(Some("acme")), pull("server")]);
+
+    for (change, is_suspended) in [
+        (set(Kind::ExpectedFile, "daily", daily), false),
+        (enable(false), true),
+        (pull("files"), false),
+        (pull("server"), true),
+        (server(None), false),
+    ] {
+        apply_all(&mut fixture, [change.clone()]);
+        let view = &fixture.catalog.view;
+        assert_eq!(
+            view.is_expected_file_suspended(&name("daily")),
+            is_suspended,
+            "{change:?}"
+        );
+    }
+}

@@ -17,9 +17,10 @@ use memchr::memmem::Finder;
 use parking_lot::RwLock;
 
 use super::folders::{FolderIndex, FolderUse};
+use super::labels::{Label, LabelIndex, skeleton_hash};
 use super::limits::{ACCOUNT_CACHE_CAPACITY, ACCOUNT_CACHE_WAYS};
 use super::view::{Changed, ObjectStore};
-use super::{Account, Kind, Object, ObjectId, Resource, Spec, TenantSet, codec};
+use super::{Account, Kind, Object, ObjectId, ObjectKey, Resource, Spec, TenantSet, codec};
 use crate::ids::{Name, skeleton};
 use crate::path::fold_case;
 
@@ -32,8 +33,8 @@ pub struct Accounts {
     by_tenant: OrdMap<Name, OrdMap<AccountRow, u64>>,
     /// The size of the other rows.
     central_bytes: usize,
-    /// The names of the accounts of each partner.
-    by_partner: OrdMap<Name, OrdSet<Name>>,
+    /// The accounts of partners, by partner and by group. The others have no labels, to save memory.
+    of_partners: LabelIndex,
     /// The case-folded form of each name that differs from it, with the number of such names.
     folded: OrdMap<Vec<u8>, usize>,
     /// The accounts whose home or mounts have a quota.
@@ -49,8 +50,16 @@ pub struct Accounts {
 /// Names by a key that is not unique. `None` occurs only as the start of a range.
 type Index<K> = OrdSet<(K, Option<Name>)>;
 
-fn skeleton_hash(name: &str) -> u32 {
-    crc32c::crc32c(skeleton(name).as_bytes())
+/// Returns the labels of `account` in [`Accounts::of_partners`].
+fn partner_labels(account: &Account) -> Vec<Label> {
+    let Some(partner) = account.partner.as_deref() else {
+        return Vec::new();
+    };
+
+    let groups = account.groups.iter().map(|group| ObjectKey::new(Kind::Group, group));
+    let mut labels = Vec::from_iter(groups.map(Label::RefersTo));
+    labels.push(Label::Partner(partner.clone()));
+    labels
 }
 
 impl Accounts {
@@ -87,6 +96,13 @@ impl Accounts {
         names.filter(move |other| other.as_str() != name && skeleton(other.as_str()) == skeleton(name))
     }
 
+    /// Returns the accounts of partners that list `group` themselves, without reading the others.
+    pub fn partner_members(&self, group: &Name) -> Vec<Arc<Object<Account>>> {
+        let label = Label::RefersTo(ObjectKey::new(Kind::Group, group));
+        let names = self.of_partners.names(label);
+        names.filter_map(|name| self.get(name)).collect()
+    }
+
     /// Returns the number of accounts of `tenant`.
     pub fn count_in(&self, tenant: &Name) -> usize {
         self.by_tenant.get(tenant).map_or(0, OrdMap::len)
@@ -113,7 +129,7 @@ impl Accounts {
         Self {
             rows: OrdMap::unions(by_tenant.values().cloned()),
             by_tenant,
-            by_partner: self.by_partner.clone(),
+            of_partners: self.of_partners.clone(),
             folders: self.folders.clone(),
             cache: self.cache.clone(),
             ..Self::default()
@@ -134,15 +150,7 @@ impl Accounts {
         }
 
         self.folders.remove(&account.name, &account.spec);
-
-        if let Some(partner) = account.spec.partner.as_deref()
-            && let Some(names) = self.by_partner.get_mut(partner)
-        {
-            names.remove(&account.name);
-            if names.is_empty() {
-                self.by_partner.remove(partner);
-            }
-        }
+        self.of_partners.remove(&account.name, &partner_labels(&account.spec));
 
         if let Some(tenant) = account.spec.tenant.as_deref()
             && let Some(rows) = self.by_tenant.get_mut(tenant)
@@ -299,9 +307,23 @@ impl ObjectStore for Accounts {
     }
 
     fn names_of_partner(&self, partner: &Name) -> Vec<Name> {
-        let names = self.by_partner.get(partner).into_iter().flatten();
+        let names = self.of_partners.names(Label::Partner(partner.clone()));
         // The view of a tenant has the whole index, but only its own rows.
         names.filter(|name| self.contains_key(name)).cloned().collect()
+    }
+
+    fn referrers<'a>(&'a self, key: &'a ObjectKey) -> Box<dyn Iterator<Item = Name> + 'a> {
+        if key.kind == Kind::Partner {
+            return Box::new(self.names_of_partner(&key.name).into_iter());
+        }
+
+        let candidates = self.mentioning(key.name.as_str());
+        let found = candidates.filter(move |account| account.spec.references().contains(key));
+        Box::new(found.map(|account| account.name))
+    }
+
+    fn similar_names<'a>(&'a self, name: &'a str) -> Vec<&'a Name> {
+        self.confusable_with(name).collect()
     }
 
     fn folders(&self, name: &str) -> Vec<FolderUse> {
@@ -324,13 +346,7 @@ impl ObjectStore for Accounts {
 
         if let Spec::Account(account) = &object.spec {
             self.folders.insert(&object.name, account);
-        }
-
-        if let Some(partner) = object.spec.partner() {
-            self.by_partner
-                .entry(partner.clone())
-                .or_default()
-                .insert(object.name.clone());
+            self.of_partners.insert(&object.name, &partner_labels(account));
         }
 
         if let Some(tenant) = object.spec.tenant() {

@@ -43,15 +43,21 @@ fn key(role: Role, place: &Place) -> Box<[u8]> {
 }
 
 impl FolderUse {
-    fn key(&self) -> Box<[u8]> {
-        key(self.role, &Place::on_own_storage(&self.folder))
+    fn key(&self, role: Role) -> Box<[u8]> {
+        key(role, &Place::on_own_storage(&self.folder))
     }
 }
 
 fn entries(name: &Name, spec: &impl Resource) -> Vec<Entry> {
-    let root = spec.root().map(|root| key(Role::Root, &root));
-    let keys = spec.folders().into_iter().map(|used| used.key()).chain(root);
-    keys.map(|key| (key, Some(name.clone()))).collect()
+    let mut keys = Vec::from_iter(spec.root().map(|root| key(Role::Root, &root)));
+
+    for used in spec.folders() {
+        keys.push(used.key(used.role));
+        if used.role == Role::Destination {
+            keys.extend(spec.destination_roles().into_iter().map(|role| used.key(role)));
+        }
+    }
+    keys.into_iter().map(|key| (key, Some(name.clone()))).collect()
 }
 
 impl FolderIndex {
@@ -148,7 +154,7 @@ impl View {
                     let entries = self.objects(*kind).folder_index().candidates(keys.clone(), searched);
                     let root = root.clone();
                     users.push(Box::new(
-                        entries.flat_map(move |entry| self.resolve(*kind, entry, &root)),
+                        entries.flat_map(move |entry| self.resolve(*kind, *role, entry, &root)),
                     ));
                 }
             }
@@ -183,7 +189,7 @@ impl View {
     }
 
     /// Returns what an entry stands for. The view of a tenant has entries of accounts that it lacks.
-    fn resolve(&self, kind: Kind, (key, name): &Entry, root: &Place) -> Vec<FolderUser> {
+    fn resolve(&self, kind: Kind, role: Role, (key, name): &Entry, root: &Place) -> Vec<FolderUser> {
         let Some(name) = name else { return Vec::new() };
         let uses = self.objects(kind).folders(name.as_str()).into_iter();
 
@@ -192,7 +198,8 @@ impl View {
             place: root.clone().join(&used.folder.path),
             used,
         };
-        uses.filter(|used| used.key() == *key).map(describe).collect()
+        let is_meant = |used: &FolderUse| used.role == role.general() && used.key(role) == *key;
+        uses.filter(is_meant).map(describe).collect()
     }
 
     /// Iterates over the objects that use a folder in one of `roles`, and can have a file in common with `used`.

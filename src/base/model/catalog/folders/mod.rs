@@ -38,10 +38,14 @@ pub enum Role {
     Reports,
     /// It is the quarantine of a scanner.
     Quarantine,
+    /// It is a destination of a transfer that requires a release.
+    ReleaseDestination,
+    /// It is a destination of a partner's transfer that has a step which can expand files.
+    UnpackDestination,
 }
 
 impl Role {
-    /// All roles.
+    /// All roles, except for the special cases of [`Self::Destination`], which only narrow a search.
     pub const ALL: &[Self] = &[
         Self::Owner,
         Self::Home,
@@ -58,12 +62,20 @@ impl Role {
     /// The roles that give users access.
     pub const MOUNTED: &[Self] = &[Self::Home, Self::Mount];
 
+    /// Returns the role of which this is a special case, or else this one.
+    fn general(self) -> Self {
+        match self {
+            Self::ReleaseDestination | Self::UnpackDestination => Self::Destination,
+            role => role,
+        }
+    }
+
     fn kinds(self) -> &'static [Kind] {
         match self {
             Self::Owner => &[Kind::Partner],
             Self::Home => &[Kind::Account, Kind::IdentityProvider],
             Self::Mount => &[Kind::Account, Kind::Group],
-            Self::Source | Self::Destination => &[Kind::Transfer],
+            Self::Source | Self::Destination | Self::ReleaseDestination | Self::UnpackDestination => &[Kind::Transfer],
             Self::Tenant => &[Kind::Tenant],
             Self::Root => &[Kind::Storage],
             Self::Backups => &[Kind::BackupSchedule],

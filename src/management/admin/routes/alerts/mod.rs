@@ -14,7 +14,7 @@ use argosy_events::Event;
 use argosy_model::catalog::tables::alerts::{Alert, AlertOp};
 use argosy_model::catalog::{Kind, OperationalOp, View};
 use argosy_model::ids::Name;
-use argosy_partners::alerts::{AlertReader, concerns_transfer, staleness};
+use argosy_partners::alerts::{AlertIndex, AlertReader, concerns_transfer, route_objects, staleness};
 use argosy_partners::scope::Scopes;
 use argosy_reports::alerts::Files;
 use argosy_util::task::blocking;
@@ -157,13 +157,15 @@ pub(crate) fn add_to_transfers(call: &Call, statuses: &mut [TransferStatus]) {
     let reader = reader(call);
     let mut current = reader.all();
     current.retain(|(_, alert)| alert.state() != AlertState::Dismissed);
+    let index = AlertIndex::new(current);
 
     for status in statuses {
         let Some(transfer) = reader.cluster.transfers.get(&status.name) else {
             continue;
         };
 
-        for (id, alert) in &current {
+        let keys = route_objects(&status.name, &transfer.spec, &transfer.spec.destinations);
+        for (id, alert) in index.naming(&keys) {
             if !concerns_transfer(alert, &status.name, &transfer.spec) {
                 continue;
             }

@@ -107,15 +107,21 @@ fn describe(
 
 /// Asks the nodes about the transfers that the caller may see.
 pub(crate) async fn statuses(call: &Call) -> Vec<TransferStatus> {
+    let names = Vec::from_iter(call.view().transfers.keys().cloned());
+    statuses_of(call, &names).await
+}
+
+/// Like [`statuses`], for the transfers `names`.
+pub(crate) async fn statuses_of(call: &Call, names: &[Name]) -> Vec<TransferStatus> {
     let view = call.view();
-    if view.transfers.is_empty() {
+    if names.is_empty() {
         return Vec::new();
     }
 
     let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
-    let mut statuses: Vec<_> = view
-        .transfers
-        .values()
+    let mut statuses: Vec<_> = names
+        .iter()
+        .filter_map(|name| view.transfers.get(name))
         .map(|transfer| describe(&view, transfer, &nodes, call.caller.rights.role, call.node.clock.now()))
         .collect();
 
@@ -155,11 +161,14 @@ async fn add_expected_files(call: &Call, statuses: &mut [TransferStatus]) {
         .try_index(|index| deadlines::of_transfers(index, &view, call.caller.tenants(), now).boxed())
         .await
         .unwrap_or_default();
+
+    let mut by_transfer = BTreeMap::<Option<Name>, Vec<_>>::new();
+    for due in due_times {
+        by_transfer.entry(due.transfer.clone()).or_default().push(due);
+    }
+
     for status in statuses {
-        let own = due_times
-            .iter()
-            .filter(|due| due.transfer.as_ref() == Some(&status.name));
-        status.expected_files = own.cloned().collect();
+        status.expected_files = by_transfer.remove(&Some(status.name.clone())).unwrap_or_default();
     }
 }
 

@@ -24,7 +24,7 @@ use crate::limits;
 use crate::peers::{ListSessionsRequest, SESSIONS};
 use crate::request::dispatch::{Call, Route, change_route, route};
 use crate::request::options::{self, current_view, find, read_view};
-use crate::routes::automation::transfer::statuses;
+use crate::routes::automation::transfer::statuses_of;
 
 /// Maximum number of accounts whose sessions a review looks up.
 const MAX_EXAMINED_ACCOUNTS: usize = 20;
@@ -129,15 +129,15 @@ fn prepare(call: &Call, name: &Name, deletes_files: bool) -> Result<(Transaction
 
 /// Describes the files that the deleted and changed transfers have not delivered yet.
 async fn unfinished_deliveries(call: &Call, transaction: &Transaction) -> Vec<String> {
-    let keys = Vec::from_iter(transaction.keys());
+    let mut keys = Vec::from_iter(transaction.keys());
+    keys.retain(|key| key.kind == Kind::Transfer);
+    keys.sort();
+
+    let names = Vec::from_iter(keys.into_iter().map(|key| key.name));
     let mut clauses = Vec::new();
 
-    for status in statuses(call).await {
+    for status in statuses_of(call, &names).await {
         let key = ObjectKey::new(Kind::Transfer, &status.name);
-        if !keys.contains(&key) {
-            continue;
-        }
-
         let Some(report) = status.report else {
             clauses.push(format!(
                 "{key} is not running, so its source may have files that are not delivered"

@@ -1,5 +1,6 @@
 //! The state of transfers in `argosy transfer list`, `show` and `status`.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
 use argosy_api::ProblemCode;
@@ -24,12 +25,12 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// Adds its `status` to each transfer.
 pub async fn add_status(context: &Context, transfers: &mut [Value]) -> Result<(), CliError> {
     let statuses = context.call(ListTransferStatus {}).await?.value.transfers;
+    let by_name = BTreeMap::from_iter(statuses.iter().map(|status| (status.name.as_str(), status)));
+
     for transfer in transfers {
-        transfer[field!(Object, status)] = json!(
-            statuses
-                .iter()
-                .find(|status| transfer[field!(Object, name)] == status.name.as_str())
-        );
+        let name = transfer[field!(Object, name)].as_str().unwrap_or_default();
+        let status = json!(by_name.get(name));
+        transfer[field!(Object, status)] = status;
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use crate::prelude::*;
 use crate::safeguard::{ConfirmationPage, Safeguard};
 
 /// Maximum number of storages that a page reads.
-pub const MAX_STORAGES: usize = 1000;
+pub const MAX_STORAGES: usize = argosy_api::limits::MAX_PAGE_SIZE;
 /// Number of accounts whose folders the picker offers at a time.
 const MAX_ACCOUNTS: usize = 8;
 /// Maximum number of requests with which it searches for them.

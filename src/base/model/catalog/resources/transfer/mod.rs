@@ -532,6 +532,17 @@ Examples:
         folders
     }
 
+    fn destination_roles(&self) -> Vec<Role> {
+        let mut roles = Vec::new();
+        if self.require_release {
+            roles.push(Role::ReleaseDestination);
+        }
+        if self.partner.is_some() && self.all_steps().any(Step::can_expand) {
+            roles.push(Role::UnpackDestination);
+        }
+        roles
+    }
+
     fn pause_setting(&self) -> Option<Pause> {
         Pause::from_fields(self.paused, self.paused_until)
     }
