@@ -1,9 +1,10 @@
 //! The due times of expected files: past ones from the audit log, and the next ones from the configuration.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use argosy_api::files::{AccountFilter, DeadlineState, DueTime, DueTimes};
-use argosy_audit::tracking::{Latest, Topic};
+use argosy_audit::tracking::Latest;
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_events::partners::{self, PartnerFilter};
 use argosy_events::{Event, RecordedEvent};
@@ -92,21 +93,23 @@ pub async fn list(
             .then(|| "the period has too many due times; choose a shorter one".to_owned()),
     );
 
-    let (mut deadlines, early): (Vec<_>, _) = verdicts
+    let (mut deadlines, early): (Vec<_>, Vec<_>) = verdicts
         .values()
         .filter_map(|latest| verdict(latest, view, tenants))
         .filter(|verdict| verdict.is_current || verdict.time.due <= now)
         .map(|verdict| verdict.time)
         .partition(|due| due.due <= now);
-    let upcoming = view
-        .expected_files
-        .iter()
-        .filter_map(|(name, object)| upcoming(view, name, &object.spec, now));
-    for next in upcoming.filter(|next| period.contains(&next.due)) {
-        let met = early
+
+    if period.end > now {
+        let mut early = BTreeMap::from_iter(early.into_iter().map(|met| ((met.due, met.deadline.clone()), met)));
+        let upcoming = view
+            .expected_files
             .iter()
-            .find(|met| met.due == next.due && met.deadline == next.deadline);
-        deadlines.push(met.cloned().unwrap_or(next));
+            .filter_map(|(name, object)| upcoming(view, name, &object.spec, now));
+        for next in upcoming.filter(|next| period.contains(&next.due)) {
+            let met = early.remove(&(next.due, next.deadline.clone()));
+            deadlines.push(met.unwrap_or(next));
+        }
     }
 
     deadlines.sort_by_key(|due| std::cmp::Reverse(due.due));
@@ -135,12 +138,12 @@ pub async fn overdue(
         return Ok(Vec::new());
     }
     let verdicts = index
-        .latest(Topic::Deadline)
+        .missed_deadlines()
         .await?
         .into_values()
         .filter_map(|latest| verdict(&latest, view, tenants));
     Ok(verdicts
-        .filter(|verdict| verdict.is_current && verdict.time.state == DeadlineState::Missed)
+        .filter(|verdict| verdict.is_current)
         .filter(|verdict| !view.is_expected_file_suspended(&verdict.time.deadline))
         .map(|verdict| verdict.time)
         .collect())

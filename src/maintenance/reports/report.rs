@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use argosy_api::files::{AccountFilter, DeadlineState, Totals};
 use argosy_api::reports::{Report, ReportName};
-use argosy_audit::tracking::Scope;
+use argosy_audit::tracking::{QUARTER, Scope};
 use argosy_audit::{AuditIndex, Search, SearchError};
 use argosy_cluster::{CodecError, ReadError};
 use argosy_events::filter::Filter;
@@ -93,6 +93,8 @@ struct Builder {
 
 /// The files of a partner, account or storage.
 struct Volume {
+    /// Its name in the totals of the index.
+    subject: String,
     name: String,
     kind: &'static str,
     sum: Totals,
@@ -306,28 +308,40 @@ impl Builder {
         );
 
         let volumes = self.volumes(self.period.clone()).await?;
-        for Volume { name, kind, sum } in volumes {
-            self.push_volume(&name, kind, &sum);
+        for volume in &volumes {
+            self.push_volume(&volume.name, volume.kind, &volume.sum);
         }
 
-        let intervals = self.summary.intervals.clone();
-        for interval in intervals {
-            let start = interval.start;
-            let volumes = self.volumes(interval.clone()).await?;
-            let mut sums = Vec::from_iter(volumes.into_iter().map(|volume| volume.sum));
-            let received: u64 = sums.iter().map(|sum| sum.arrived.files).sum();
+        let periods = self.summary.intervals.clone();
+        let mut times = Vec::from_iter(periods.iter().map(|period| period.start));
+        times.push(self.period.end);
 
-            // A delivery counts for both its ends, so the sum over all partners would be too high.
-            if self.partner.is_none() && self.request.filter.account.is_none() {
-                let cluster = self.index.totals(Scope::Cluster, interval, self.tenant_ids()).await?;
-                sums = cluster.into_values().collect();
+        // A delivery counts for both its ends, so the sum over all partners would be too high.
+        let subjects = Vec::from_iter(volumes.into_iter().map(|volume| volume.subject));
+        let (scope, names) = if self.request.filter.account.is_some() {
+            (Scope::Account, subjects)
+        } else if self.partner.is_some() {
+            (Scope::Partner, subjects)
+        } else {
+            (Scope::Cluster, vec![String::new()])
+        };
+        let intervals = self.index.intervals_of(scope, names, times, self.tenant_ids()).await?;
+
+        for (period, interval) in periods.into_iter().zip(intervals) {
+            let delivered = interval.totals.delivered.files;
+            let failed = interval.totals.failed.files;
+            let mut received = interval.totals.arrived.files;
+
+            // The totals of the cluster are by quarter of an hour, which the first and last interval can divide.
+            let divides_quarter = period.start.0 % QUARTER != 0 || period.end.0 % QUARTER != 0;
+            if scope == Scope::Cluster && divides_quarter {
+                let volumes = self.volumes(period).await?;
+                received = volumes.iter().map(|volume| volume.sum.arrived.files).sum();
             }
 
-            let delivered: u64 = sums.iter().map(|sum| sum.delivered.files).sum();
-            let failed: u64 = sums.iter().map(|sum| sum.failed.files).sum();
             self.summary.add("delivered", delivered);
             self.summary.add("still_failed", failed);
-            self.summary.plot(start, &[received, delivered, failed]);
+            self.summary.plot(interval.start, &[received, delivered, failed]);
         }
 
         Ok(())
@@ -347,6 +361,7 @@ impl Builder {
             for (name, sum) in index.totals(Scope::Account, period, tenants).await? {
                 if self.request.filter.accepts(&name) && self.accepts_partner_of(Kind::Account, &name) {
                     volumes.push(Volume {
+                        subject: name.clone(),
                         name,
                         kind: "account",
                         sum,
@@ -363,6 +378,7 @@ impl Builder {
             {
                 let exists = self.request.view.objects(Kind::Partner).id(name) == Some(id);
                 volumes.push(Volume {
+                    subject: subject.clone(),
                     name: name.to_owned(),
                     kind: if exists { "partner" } else { "former partner" },
                     sum,
@@ -379,7 +395,12 @@ impl Builder {
                 .totals_without_partners(scope, period.clone(), tenants.clone())
                 .await?
             {
-                volumes.push(Volume { name, kind, sum });
+                volumes.push(Volume {
+                    subject: name.clone(),
+                    name,
+                    kind,
+                    sum,
+                });
             }
         }
 
@@ -407,7 +428,6 @@ impl Builder {
             "Late files arrived after their due time. Missed files had not arrived by the next one, or by now.",
         );
 
-        let period = &self.period;
         let ReportRequest {
             view,
             now,
@@ -415,42 +435,40 @@ impl Builder {
             tenants,
             ..
         } = &self.request;
-        let mut found = deadlines::list(
-            &self.index,
-            view,
-            tenants.as_ref(),
-            period.start..period.end.min(*now),
-            *now,
-        )
-        .await?;
-
-        let mut states = BTreeMap::<_, Vec<_>>::new();
-        self.report.gaps.extend(found.gaps);
-        deadlines::retain(&mut found.deadlines, filter, view);
         let outcomes = [DeadlineState::OnTime, DeadlineState::Late, DeadlineState::Missed];
+        let mut counts = BTreeMap::<_, [u64; 3]>::new();
 
-        for due in found.deadlines {
-            self.summary
-                .plot(due.due, &outcomes.map(|state| u64::from(state == due.state)));
-            states
-                .entry((due.partner, due.partner_id, due.deadline, due.account, due.transfer))
-                .or_default()
-                .push(due.state);
+        // One query could not return the due times of thousands of partners for a month.
+        for interval in self.summary.intervals.clone() {
+            let period = interval.start..interval.end.min(*now);
+            let mut found = deadlines::list(&self.index, view, tenants.as_ref(), period, *now).await?;
+            found.gaps.retain(|gap| !self.report.gaps.contains(gap));
+            self.report.gaps.extend(found.gaps);
+            deadlines::retain(&mut found.deadlines, filter, view);
+
+            for due in found.deadlines {
+                let values = outcomes.map(|state| u64::from(state == due.state));
+                self.summary.plot(due.due, &values);
+
+                let key = (due.partner, due.partner_id, due.deadline, due.account, due.transfer);
+                for (count, value) in counts.entry(key).or_default().iter_mut().zip(values) {
+                    *count += value;
+                }
+            }
         }
 
-        for ((partner, _, deadline, account, transfer), states) in states {
-            let [on_time, late, missed] =
-                outcomes.map(|wanted| states.iter().filter(|state| **state == wanted).count());
+        for ((partner, _, deadline, account, transfer), [on_time, late, missed]) in counts {
+            let due = on_time + late + missed;
             self.push(json!([
                 partner,
                 deadline,
                 account,
                 transfer,
-                states.len(),
+                due,
                 on_time,
                 late,
                 missed,
-                100 * on_time / states.len()
+                100 * on_time / due.max(1)
             ]));
         }
 

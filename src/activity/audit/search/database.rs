@@ -3,6 +3,9 @@
 //! `events` has one row per record, which points into a journal. Its key is the event's time followed by a counter.
 //! `terms` is an inverted index with the same keys, so any combination of conditions is an intersection of lists that
 //! are already in order of time.
+//!
+//! A journal that is new to the index is indexed from its latest batch on. The records before that are its backlog,
+//! which is indexed backwards, so that a rebuild serves the present first.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,18 +18,22 @@ use rusqlite::{Connection, ErrorCode, params};
 use super::{limits, terms};
 use crate::tracking::{self, Update};
 
-/// Changes with the schema and with the terms. An index of another version is rebuilt.
-const VERSION: i64 = 10;
+/// Changes with the schema, the stored types and the terms. An index of another version is rebuilt.
+const VERSION: i64 = 11;
 
 const SCHEMA: &str = "
-    CREATE TABLE journals (number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, sequence INTEGER NOT NULL, time INTEGER);
+    CREATE TABLE journals (
+        number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, sequence INTEGER NOT NULL, time INTEGER,
+        backlog INTEGER NOT NULL, backlog_until INTEGER
+    );
     CREATE TABLE events (key INTEGER PRIMARY KEY, journal INTEGER NOT NULL, sequence INTEGER NOT NULL);
     CREATE INDEX events_by_sequence ON events (journal, sequence);
     CREATE VIRTUAL TABLE terms USING fts5 (text, content='', contentless_delete=1, detail=none, tokenize=ascii);
 ";
 
-/// Number of low bits of a key that distinguish the events of one millisecond.
-pub(crate) const COUNTER_BITS: u32 = 20;
+/// Number of low bits of a key that distinguish the events of one millisecond. Seven more would add a byte to each
+/// term of each event.
+pub(crate) const COUNTER_BITS: u32 = 13;
 
 /// Returns the first and last key of the millisecond `time`. Times before 1970 or after 2109 are clamped.
 pub(crate) fn keys_at(time: i64) -> (i64, i64) {
@@ -60,8 +67,8 @@ impl From<rusqlite::Error> for IndexError {
     }
 }
 
-impl From<serde_json::Error> for IndexError {
-    fn from(error: serde_json::Error) -> Self {
+impl From<postcard::Error> for IndexError {
+    fn from(error: postcard::Error) -> Self {
         Self::Unusable(error.to_string())
     }
 }
@@ -73,6 +80,17 @@ pub(super) struct Position {
     number: i64,
     pub sequence: u64,
     pub time: Option<UnixMillis>,
+    /// The records up to this sequence number have not been indexed.
+    backlog: u64,
+    /// The time of the first record after them, if it is known.
+    pub backlog_until: Option<UnixMillis>,
+}
+
+impl Position {
+    /// Returns the number of records in the backlog that have not expired.
+    pub fn backlog(&self, journal: &JournalExtent) -> u64 {
+        self.backlog.saturating_sub(journal.first.saturating_sub(1))
+    }
 }
 
 /// The position of each journal, by its ID.
@@ -136,20 +154,22 @@ impl Writer {
     pub fn positions(&self) -> Result<Positions, IndexError> {
         let mut select = self
             .db
-            .prepare_cached("SELECT id, number, sequence, time FROM journals")?;
+            .prepare_cached("SELECT id, number, sequence, time, backlog, backlog_until FROM journals")?;
         let rows = select.query_map([], |row| {
             let position = Position {
                 number: row.get(1)?,
                 sequence: row.get::<_, i64>(2)?.cast_unsigned(),
                 time: row.get::<_, Option<i64>>(3)?.map(UnixMillis),
+                backlog: row.get::<_, i64>(4)?.cast_unsigned(),
+                backlog_until: row.get::<_, Option<i64>>(5)?.map(UnixMillis),
             };
             Ok((row.get::<_, String>(0)?, position))
         })?;
         Ok(rows.collect::<Result<_, _>>()?)
     }
 
-    /// Indexes one batch of new records of each journal, and removes one batch of expired ones. Returns whether there
-    /// is more to do.
+    /// Indexes one batch of new records of each journal and one of a backlog, and removes one batch of expired ones.
+    /// Returns whether there is more to do.
     pub fn step(&mut self, store: &JournalStore) -> Result<bool, IndexError> {
         check_exists(&self.path)?;
 
@@ -176,6 +196,8 @@ impl Writer {
             }
         }
 
+        is_behind |= self.add_backlog_batch(store, &mut files)?;
+
         files.finish()?;
         if has_removed || self.needs_compaction {
             has_removed |= tracking::remove_expired(&self.db)?;
@@ -194,8 +216,10 @@ impl Writer {
         position: Option<Position>,
         files: &mut Update<'_>,
     ) -> Result<bool, IndexError> {
-        let indexed = position.map_or(0, |position| position.sequence);
         let head = journal.head.sequence;
+        let start = head.saturating_sub(limits::INDEX_BATCH_RECORDS as u64);
+        let backlog = if start < journal.first { 0 } else { start };
+        let indexed = position.map_or(backlog, |position| position.sequence);
         if indexed > head {
             return Err(IndexError::Unusable(format!(
                 "it is ahead of the journal {}",
@@ -214,13 +238,59 @@ impl Writer {
         // Without records, everything up to the head is damaged or has expired.
         let sequence = records.last().map_or(head, Record::sequence);
         let time = records.last().and_then(Record::time).map(|time| time.0);
+        let first_time = records.first().and_then(Record::time).map(|time| time.0);
         let mut advance = self.db.prepare_cached(
-            "INSERT INTO journals (id, sequence, time) VALUES (?1, ?2, ?3)
+            "INSERT INTO journals (id, sequence, time, backlog, backlog_until) VALUES (?1, ?2, ?3, ?4, ?5)
              ON CONFLICT (id) DO UPDATE SET sequence = ?2, time = ?3 RETURNING number",
         )?;
-        let values = params![journal.id.as_str(), sequence.cast_signed(), time];
+        let values = params![
+            journal.id.as_str(),
+            sequence.cast_signed(),
+            time,
+            backlog.cast_signed(),
+            first_time
+        ];
         let number: i64 = advance.query_row(values, |row| row.get(0))?;
 
+        self.add_records(number, &records, files)?;
+        Ok(sequence < head)
+    }
+
+    /// Indexes the last records of the backlog that ends latest, and returns whether there was one.
+    fn add_backlog_batch(&self, store: &JournalStore, files: &mut Update<'_>) -> Result<bool, IndexError> {
+        let positions = self.positions()?;
+        let unfinished = store.journals().into_iter().filter_map(|journal| {
+            let position = *positions.get(journal.id.as_str())?;
+            (position.backlog(&journal) > 0).then_some((journal, position))
+        });
+        let latest = unfinished.max_by_key(|(_, position)| position.backlog_until.unwrap_or(UnixMillis(i64::MAX)));
+        let Some((journal, position)) = latest else {
+            return Ok(false);
+        };
+
+        let end = position.backlog;
+        let start = end.saturating_sub(limits::INDEX_BATCH_RECORDS as u64);
+        let mut reader = store.reader(&journal.id, start);
+        let mut indexed = start;
+        let mut until = None;
+        while indexed < end {
+            let mut records = reader.read((end - indexed) as usize, limits::MAX_READ_BYTES)?;
+            indexed = records.last().map_or(end, Record::sequence);
+            records.retain(|record| record.sequence() <= end);
+
+            until = until.or(records.iter().find_map(Record::time));
+            self.add_records(position.number, &records, files)?;
+        }
+
+        let until = until.or(position.backlog_until).map(|time| time.0);
+        self.db
+            .prepare_cached("UPDATE journals SET backlog = ?, backlog_until = ? WHERE number = ?")?
+            .execute(params![start.cast_signed(), until, position.number])?;
+        Ok(true)
+    }
+
+    /// Indexes records of the journal `number`.
+    fn add_records(&self, number: i64, records: &[Record], files: &mut Update<'_>) -> Result<(), IndexError> {
         let mut last_key = self
             .db
             .prepare_cached("SELECT max(key) FROM events WHERE key BETWEEN ? AND ?")?;
@@ -230,7 +300,7 @@ impl Writer {
             .prepare_cached("INSERT INTO terms (rowid, text) VALUES (?, ?)")?;
         let mut texts = Vec::new();
         let mut previous = -1;
-        for record in &records {
+        for record in records {
             // `events verify` reports a damaged record.
             let Ok(fields) = record.fields() else { continue };
             let time = UnixMillis::from_rfc3339(&fields.time).unwrap_or(UnixMillis(0));
@@ -258,7 +328,7 @@ impl Writer {
         for (key, text) in texts {
             add_terms.execute(params![key, text])?;
         }
-        Ok(sequence < head)
+        Ok(())
     }
 
     /// Removes records before the sequence number `first`, and returns whether there were any.

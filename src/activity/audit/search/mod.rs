@@ -20,7 +20,9 @@ use std::time::{Duration, Instant};
 use argosy_events::filter::Filter;
 use argosy_events::metrics::{Counter, Metrics};
 use argosy_events::party::SharedLimit;
+use argosy_events::prose::format_time;
 use argosy_events::{JournalExtent, JournalStore};
+use argosy_model::clock::UnixMillis;
 use argosy_util::error::explained;
 use argosy_util::task::blocking;
 use parking_lot::Mutex;
@@ -51,7 +53,7 @@ pub enum SearchError {
     #[error("the search took longer than {:?}", limits::SEARCH_TIMEOUT)]
     #[hint("choose a shorter period")]
     TimedOut,
-    /// The index has not been opened yet, or is about to be rebuilt.
+    /// The index has not been opened yet, is about to be rebuilt, or has not been rebuilt as far as the query needs.
     #[error("the audit index of this node is not available yet")]
     #[hint("retry later, or use another node")]
     NotReady,
@@ -270,16 +272,56 @@ impl AuditIndex {
     pub async fn missing(&self, filter: &Filter) -> Vec<MissingEvents> {
         let mut missing = (self.completeness)();
         missing.extend(self.wait_until_indexed().await);
+        missing.extend(self.backlogs_since(filter.since.unwrap_or(UnixMillis(0))));
         missing.retain(|missing| concerns(filter, missing));
         missing
     }
 
+    /// Returns the journals of which a rebuild has yet to index older events that may be from `since` or later.
+    fn backlogs_since(&self, since: UnixMillis) -> Vec<MissingEvents> {
+        let journals = self.store.journals();
+        let positions = self.positions.borrow();
+
+        let describe = |journal: &JournalExtent| {
+            let count = backlog(journal, positions.as_ref(), since);
+            if count == 0 {
+                return None;
+            }
+
+            let until = positions.as_ref()?.get(journal.id.as_str())?.backlog_until;
+            let until = until
+                .map(|time| format!(" up to {}", format_time(time)))
+                .unwrap_or_default();
+            Some(MissingEvents {
+                node: journal.id.node().to_owned(),
+                since: None,
+                reason: format!("{count} older events{until} have not been indexed yet"),
+            })
+        };
+        journals.iter().filter_map(describe).collect()
+    }
+
+    /// Refuses a query that cannot report a gap, until a rebuild has indexed the events from `since` on.
+    pub(crate) fn check_rebuilt_since(&self, since: UnixMillis) -> Result<(), SearchError> {
+        if self.backlogs_since(since).is_empty() {
+            Ok(())
+        } else {
+            Err(SearchError::NotReady)
+        }
+    }
+
     /// Waits until everything that is in the journals now is indexed. That takes as long as a rebuild, if there is one.
     pub async fn catch_up(&self) {
+        self.catch_up_since(UnixMillis(0)).await;
+    }
+
+    /// Like [`catch_up`](Self::catch_up), but does not wait for a rebuild to index the events before `since`.
+    pub async fn catch_up_since(&self, since: UnixMillis) {
         let journals = self.store.journals();
         let is_indexed = |positions: &Option<Positions>| {
             let is_done = |journal: &JournalExtent| {
-                lag(journal, positions.as_ref()) == 0 || self.store.extent(&journal.id).is_none()
+                let remaining = lag(journal, positions.as_ref()) + backlog(journal, positions.as_ref(), since);
+                remaining == 0 || self.store.extent(&journal.id).is_none()
             };
             positions.is_some() && journals.iter().all(is_done)
         };
@@ -379,7 +421,7 @@ impl AuditIndex {
         Ok(result.inspect_err(|error| self.note_failure(error))?)
     }
 
-    /// Waits briefly until everything that is in the journals now is indexed, and returns what is not.
+    /// Waits briefly until the latest events in the journals are indexed, and returns those that are not.
     pub(crate) async fn wait_until_indexed(&self) -> Vec<MissingEvents> {
         let journals = self.store.journals();
         let is_indexed = |positions: &Option<Positions>| {
@@ -419,10 +461,19 @@ fn concerns(filter: &Filter, missing: &MissingEvents) -> bool {
 }
 
 fn total_lag(journals: &[JournalExtent], positions: Option<&Positions>) -> u64 {
-    journals.iter().map(|journal| lag(journal, positions)).sum()
+    let remaining = |journal: &JournalExtent| lag(journal, positions) + backlog(journal, positions, UnixMillis(0));
+    journals.iter().map(remaining).sum()
 }
 
-/// Returns the number of events of `journal` that have not been indexed.
+/// Returns the number of older events of `journal` that a rebuild has yet to index, or 0 if all precede `since`.
+fn backlog(journal: &JournalExtent, positions: Option<&Positions>, since: UnixMillis) -> u64 {
+    match positions.and_then(|positions| positions.get(journal.id.as_str())) {
+        Some(position) if position.backlog_until.is_none_or(|until| since <= until) => position.backlog(journal),
+        _ => 0,
+    }
+}
+
+/// Returns the number of new events of `journal` that have not been indexed.
 fn lag(journal: &JournalExtent, positions: Option<&Positions>) -> u64 {
     let position = positions.and_then(|positions| positions.get(journal.id.as_str()));
     let indexed = position.map_or(0, |position| position.sequence);

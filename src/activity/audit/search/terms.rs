@@ -14,6 +14,9 @@ use ipnet::IpNet;
 /// Length of the pieces of a file name by which a glob finds it, in bytes.
 const NGRAM_BYTES: usize = 3;
 
+/// Keywords that nearly every event has. They get no term, because it would not narrow a search.
+const COMMON_KEYWORDS: [(&str, &str); 2] = [("outcome", "success"), ("severity", "info")];
+
 /// Terms separated by spaces. As a query, they must all be present.
 #[derive(Default)]
 pub(crate) struct Terms(String);
@@ -30,6 +33,12 @@ impl Terms {
         let digit = |index: u32| char::from(b"0123456789abcdefghijklmnopqrstuv"[(bits >> (5 * index)) as usize % 32]);
         self.0.extend((0..8).map(digit));
         self.0.push(' ');
+    }
+
+    fn add_keyword(&mut self, name: &str, value: &str) {
+        if !COMMON_KEYWORDS.contains(&(name, value)) {
+            self.add(name, value.as_bytes());
+        }
     }
 
     /// Adds the indexed networks that contain all of `network`.
@@ -80,7 +89,7 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
     let mut terms = Terms(String::with_capacity(512));
     for (name, value) in filter::keywords(fields) {
         if let Some(value) = value {
-            terms.add(name, value.to_lowercase().as_bytes());
+            terms.add_keyword(name, &value.to_lowercase());
         }
     }
 
@@ -116,7 +125,7 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
 pub(super) fn query(filter: &Filter) -> Option<String> {
     let mut conditions: Vec<Vec<String>> = Vec::new();
     for (name, values) in &filter.keywords {
-        let term = |value: &String| Terms::of(|terms| terms.add(name, value.as_bytes()));
+        let term = |value: &String| Terms::of(|terms| terms.add_keyword(name, value));
         conditions.push(values.iter().map(term).collect());
     }
 

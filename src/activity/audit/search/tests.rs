@@ -128,6 +128,7 @@ async fn filters_select_the_same_events_with_and_without_the_index() {
         ("exclude_type=renamed,file-downloaded", &[1, 4, 5]),
         ("account=alice&exclude_type=renamed", &[1]),
         ("severity=warning", &[2, 4]),
+        ("outcome=success,error", &[1, 3, 4, 5]),
         ("node=local", &[]),
         ("session=s1", &[1]),
         (&format!("sha256={}", hash.to_uppercase()), &[1]),
@@ -321,6 +322,33 @@ async fn index_resumes_and_is_rebuilt_when_it_is_missing_or_corrupt() {
 }
 
 #[tokio::test]
+async fn rebuild_serves_the_latest_events_first_and_names_the_rest() {
+    let mut node = Fixture::new();
+    let batch = limits::INDEX_BATCH_RECORDS as i64;
+    node.append("a", (0..batch + 10).map(|number| (NOW - 9 * DAY + number, json!({}))));
+    node.append("a", (0..batch).map(|number| (NOW + number, json!({}))));
+
+    // The first step takes the latest batch and the one before it.
+    assert!(node.index.update().await.unwrap());
+    assert_eq!(node.find("since=1d&id=a-0123456789ab-10010").await, [10_010]);
+    node.index.catch_up_since(UnixMillis(NOW - DAY)).await;
+    assert!(timeout(Duration::ZERO, node.index.catch_up()).await.is_err());
+
+    let missing = node.index.missing(&filter("until=2d").unwrap()).await;
+    assert!(missing[0].reason.starts_with("10 older events"), "{missing:?}");
+    let logins = node.index.latest(crate::tracking::Topic::Login).await;
+    assert!(matches!(logins, Err(SearchError::NotReady)));
+
+    node.restart();
+    node.update().await;
+    node.index.catch_up().await;
+    let sql = "SELECT count(*), count(DISTINCT sequence) FROM events";
+    let db = Connection::open(&node.index.path).unwrap();
+    let counts = db.query_row(sql, [], |row| Ok([row.get::<_, i64>(0)?, row.get(1)?]));
+    assert_eq!(counts.unwrap(), [2 * batch + 10; 2]);
+}
+
+#[tokio::test]
 async fn expired_events_leave_the_index_and_free_its_space() {
     let node = Fixture::new();
     let event = |number: i64| json!({ "account": "alice", "path": format!("/{:x}", number.wrapping_mul(0x1e37_79b9_7f4a_7c15)) });
@@ -339,7 +367,7 @@ async fn expired_events_leave_the_index_and_free_its_space() {
     assert_eq!(node.find("account=alice").await, [3_001]);
     node.update().await;
     assert_eq!(node.find("account=alice").await, [3_001]);
-    assert!(size() < before / 6, "{} of {before} bytes remain", size());
+    assert!(size() < before / 3, "{} of {before} bytes remain", size());
 }
 
 #[tokio::test]

@@ -13,14 +13,14 @@ use argosy_model::catalog::{Kind, ObjectId, ObjectKey, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::address::client_network;
-use argosy_util::crypto::short_hash;
 use rusqlite::{Connection, params};
 use serde::{Deserialize, Serialize};
 
+use super::codec::{Hex, encode, select};
 use super::latest::{self, Topic};
 use super::names::{FinalName, is_auxiliary};
 use super::state::{FileRow, name_of};
-use super::{encode, location_key, select};
+use super::{copies, location_hash, location_key};
 use crate::IndexError;
 use crate::search::keys_at;
 use crate::search::terms::Terms;
@@ -259,7 +259,7 @@ impl Failure {
             return Ok(true);
         }
 
-        let placements: Vec<Placement> = select(db, "SELECT body FROM copies WHERE file = ?", [id])?;
+        let placements = copies::select(db, "file = ?", [Hex::new(id)])?;
         let mut copies = placements.iter().map(|placed| &placed.copy);
         Ok(copies.any(|copy| copy.role == LocationRole::Uploaded && folder_of(&copy.location) == self.folder))
     }
@@ -298,9 +298,9 @@ impl Failure {
 
         // It is stored now, even if its name is temporary.
         if let Some(location) = &self.location {
-            let sql = "SELECT body FROM copies WHERE hash = ? AND placed > 0 ORDER BY placed DESC, file LIMIT 1";
-            let hash = short_hash(&location_key(location)).cast_signed();
-            for Placement { tracking, copy, .. } in select::<Placement>(db, sql, [hash])? {
+            let condition = "hash = ? AND placed > 0 ORDER BY placed DESC, file LIMIT 1";
+            let hash = location_hash(&location_key(location));
+            for Placement { tracking, copy, .. } in copies::select(db, condition, [hash])? {
                 let is_own = tracking.sender_id == Some(account) && copy.role == LocationRole::Uploaded;
                 if is_own && copy.size > 0 && copy.since >= self.time {
                     times.push(copy.since);
@@ -318,10 +318,10 @@ impl Failure {
             let sql = "SELECT id FROM file_terms CROSS JOIN files ON key = file_terms.rowid
                        WHERE file_terms.rowid >= ? AND file_terms MATCH ? ORDER BY file_terms.rowid DESC LIMIT ?";
             let mut statement = db.prepare_cached(sql)?;
-            let ids = statement.query_map(params![first_key, query, MAX_CANDIDATES], |row| row.get::<_, String>(0))?;
+            let ids = statement.query_map(params![first_key, query, MAX_CANDIDATES], |row| row.get::<_, Hex>(0))?;
 
             for id in ids {
-                let id = id?;
+                let id = id?.to_string();
                 let row = FileRow::load(db, &id)?.unwrap_or_default();
                 let Some(accepted) = row.accepted() else { continue };
 

@@ -10,7 +10,7 @@ use argosy_model::catalog::{Kind, ObjectId, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::address::client_network;
-use rusqlite::{Connection, params};
+use rusqlite::{Connection, Row, params};
 
 use super::{Stamp, transfer_subject};
 use crate::search::COUNTER_BITS;
@@ -181,14 +181,26 @@ pub(super) fn add(
             ""
         };
 
+        let is_overdue = topic == Topic::Deadline && matches!(recorded.event, Event::DeadlineMissed { .. });
+
         db.prepare_cached(
-            "INSERT INTO latest VALUES (?1, ?2, ?3, ?4, ?5)
-             ON CONFLICT DO UPDATE SET rank = ?3, event = ?4, body = ?5 WHERE (?3, ?4) > (rank, event)",
+            "INSERT INTO latest VALUES (?1, ?2, ?3, ?4, ?5, ?6)
+             ON CONFLICT DO UPDATE SET rank = ?3, event = ?4, body = ?5, is_overdue = ?6
+             WHERE (?3, ?4) > (rank, event)",
         )?
-        .execute(params![topic as u8, name, rank, key, body])?;
+        .execute(params![topic as u8, name, rank, key, body, is_overdue])?;
     }
 
     Ok(())
+}
+
+/// Reads the columns `name`, `event` and `body`.
+fn read_row(row: &Row<'_>) -> rusqlite::Result<(String, Latest)> {
+    let latest = Latest {
+        time: UnixMillis(row.get::<_, i64>(1)? >> COUNTER_BITS),
+        record: row.get(2)?,
+    };
+    Ok((row.get(0)?, latest))
 }
 
 fn select(db: &Connection, topic: Topic, names: Range<String>) -> Result<BTreeMap<String, Latest>, IndexError> {
@@ -197,15 +209,7 @@ fn select(db: &Connection, topic: Topic, names: Range<String>) -> Result<BTreeMa
     )?;
     let rows = select.query_map(
         params![topic as u8, names.start, names.end, AuditIndex::MAX_SUBJECTS as u32],
-        |row| {
-            Ok((
-                row.get(0)?,
-                Latest {
-                    time: UnixMillis(row.get::<_, i64>(1)? >> COUNTER_BITS),
-                    record: row.get(2)?,
-                },
-            ))
-        },
+        read_row,
     )?;
     Ok(rows.collect::<Result<_, _>>()?)
 }
@@ -221,14 +225,30 @@ impl AuditIndex {
     pub const MAX_SUBJECTS: usize = 200_000;
 
     /// Returns the latest event about each subject of `topic`.
+    ///
+    /// # Errors
+    /// Returns [`SearchError::NotReady`] during a rebuild, when subjects would be missing.
     pub async fn latest(self: &Arc<Self>, topic: Topic) -> Result<BTreeMap<String, Latest>, SearchError> {
+        self.check_rebuilt_since(UnixMillis(0))?;
         self.read(move |db| select(db, topic, String::new()..char::MAX.to_string()))
             .await
     }
 
     /// Returns the time of the latest event about one subject.
     pub async fn latest_time(self: &Arc<Self>, topic: Topic, name: String) -> Result<Option<UnixMillis>, SearchError> {
-        self.read(move |db| time_of(db, topic, &name)).await
+        let time = self.read(move |db| time_of(db, topic, &name)).await?;
+        self.check_rebuilt_since(time.unwrap_or(UnixMillis(0)))?;
+        Ok(time)
+    }
+
+    /// Returns the last verdict of each `expected-file` for which it is `deadline-missed`. The others cost nothing.
+    pub async fn missed_deadlines(self: &Arc<Self>) -> Result<BTreeMap<String, Latest>, SearchError> {
+        self.read(|db| {
+            let mut select = db.prepare("SELECT name, event, body FROM latest WHERE is_overdue ORDER BY name")?;
+            let rows = select.query_map([], read_row)?;
+            Ok(rows.collect::<Result<BTreeMap<_, _>, _>>()?)
+        })
+        .await
     }
 
     /// Returns the last verdict for each due time in `period`.

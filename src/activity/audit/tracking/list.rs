@@ -7,13 +7,14 @@ use std::time::Instant;
 use argosy_api::files::TrackingFilter;
 use argosy_events::filter::PathPattern;
 use argosy_events::partners::PartnerFilter;
-use argosy_events::tracking::{TrackedFile, TrackedFiles};
+use argosy_events::tracking::{TrackedFile, TrackedFiles, Tracking};
 use argosy_model::catalog::ObjectId;
 use argosy_model::clock::UnixMillis;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
 
 use super::Viewer;
+use super::codec::Hex;
 use super::state::FileRow;
 use crate::search::terms::{Terms, join_conditions};
 use crate::search::{COUNTER_BITS, keys_at, limits};
@@ -176,7 +177,8 @@ impl FileSearch {
         let mut statement = db.prepare(sql)?;
         let mut candidates = statement
             .query_map(params_from_iter(parameters), |row| {
-                Ok(FileCursor(row.get::<_, i64>(0)? >> COUNTER_BITS, row.get(1)?))
+                let id = row.get::<_, Hex>(1)?.to_string();
+                Ok(FileCursor(row.get::<_, i64>(0)? >> COUNTER_BITS, id))
             })?
             .peekable();
         let mut page = TrackedFiles::default();
@@ -251,9 +253,20 @@ impl AuditIndex {
     }
 
     /// Returns the file with the tracking ID `id`, if `viewer` may see it.
+    ///
+    /// # Errors
+    /// Returns [`SearchError::NotReady`] until a rebuild has reached the time of the file.
     pub async fn file(self: &Arc<Self>, viewer: Viewer, id: &str) -> Result<Option<TrackedFile>, SearchError> {
         self.wait_until_indexed().await;
         let id = id.to_lowercase();
+
+        let tracking = Tracking {
+            id: id.clone(),
+            sender: None,
+            sender_id: None,
+        };
+        self.check_rebuilt_since(tracking.time().unwrap_or(UnixMillis(0)))?;
+
         self.read(move |db| match FileRow::load(db, &id)? {
             Some(row) if viewer.may_see(&row) => row.describe(db, &id, &viewer),
             _ => Ok(None),

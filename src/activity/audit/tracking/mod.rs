@@ -6,6 +6,8 @@
 //! `update` decodes each record and passes the event to `state`, `movement`, `totals`, `latest` and `failures`.
 //! Requests read rows only through `list`, on behalf of a [`Viewer`], which decides who may see them.
 
+mod codec;
+mod copies;
 mod failures;
 mod latest;
 mod list;
@@ -24,56 +26,61 @@ use argosy_events::Attribution;
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use rusqlite::{Connection, Params};
+use argosy_util::crypto::short_hash;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 pub use self::failures::{Failure, FailureKind};
 pub use self::latest::{Latest, Topic, failure_key};
 pub use self::list::{FileCursor, FileSearch};
 pub use self::movement::Movement;
 pub use self::names::FinalName;
-pub use self::totals::Scope;
+pub use self::totals::{QUARTER, Scope};
 pub use self::tracker::FileTracker;
 pub use self::unfinished::{Outbox, Unfinished};
 pub(crate) use self::update::{Update, remove_expired};
 pub use self::viewer::Viewer;
-use crate::IndexError;
 
 /// `first` and `event` are keys of `events`, with which a row expires. `key` is that of a file's arrival, and its row in
 /// `file_terms`. `copies` keeps a row after the copy is gone, because its placement may be indexed later. `failures` and
 /// `stored_files` have only what is unfinished, and are derived again whenever what they depend on changes.
+/// Tracking IDs are [`codec::Hex`].
 pub(crate) const SCHEMA: &str = "
-    CREATE TABLE files (id TEXT NOT NULL UNIQUE, first INTEGER NOT NULL, key INTEGER, body TEXT NOT NULL);
+    CREATE TABLE files (id BLOB NOT NULL UNIQUE, first INTEGER NOT NULL, key INTEGER, body BLOB NOT NULL);
     CREATE INDEX files_by_first ON files (first);
     CREATE INDEX files_by_key ON files (key);
     CREATE VIRTUAL TABLE file_terms USING fts5 (text, content='', contentless_delete=1, detail=none, tokenize=ascii);
     CREATE TABLE passes (
-        file TEXT NOT NULL, hash INTEGER NOT NULL, urgency INTEGER NOT NULL, body TEXT NOT NULL, UNIQUE (file, hash)
-    );
-    CREATE TABLE copies (
-        file TEXT NOT NULL, hash INTEGER NOT NULL, placed INTEGER NOT NULL, state INTEGER NOT NULL, body TEXT NOT NULL,
-        current_location BLOB, UNIQUE (file, hash)
-    );
-    CREATE INDEX copies_by_file ON copies (file, placed DESC, hash) WHERE current_location IS NOT NULL;
+        file BLOB, hash INTEGER, urgency INTEGER NOT NULL, body BLOB NOT NULL, PRIMARY KEY (file, hash)
+    ) WITHOUT ROWID;
     CREATE INDEX passes_by_urgency ON passes (file, urgency, hash);
+    CREATE TABLE copies (
+        file BLOB, hash INTEGER, placed INTEGER NOT NULL, state INTEGER NOT NULL, is_current INTEGER NOT NULL,
+        location BLOB NOT NULL, body BLOB NOT NULL, PRIMARY KEY (file, hash)
+    ) WITHOUT ROWID;
+    CREATE INDEX copies_by_file ON copies (file, placed DESC, hash) WHERE is_current;
     CREATE INDEX copies_by_time ON copies (hash, placed);
-    CREATE INDEX copies_by_location ON copies (current_location) WHERE current_location IS NOT NULL;
+    CREATE INDEX copies_by_location ON copies (location) WHERE is_current;
     CREATE TABLE totals (
-        scope INTEGER, time INTEGER, tenant TEXT, name TEXT, counter INTEGER, files INTEGER, bytes INTEGER,
-        has_partner INTEGER, PRIMARY KEY (scope, time, tenant, name, counter, has_partner)
+        scope INTEGER, day INTEGER, has_partner INTEGER, name TEXT, tenant TEXT, number INTEGER NOT NULL,
+        body BLOB NOT NULL, PRIMARY KEY (scope, day, has_partner, name, tenant)
+    ) WITHOUT ROWID;
+    CREATE TABLE total_parts (
+        total INTEGER, time INTEGER, counter INTEGER, files INTEGER, bytes INTEGER, PRIMARY KEY (total, time, counter)
     ) WITHOUT ROWID;
     CREATE TABLE latest (
         topic INTEGER NOT NULL, name TEXT NOT NULL, rank INTEGER NOT NULL, event INTEGER NOT NULL, body TEXT NOT NULL,
-        UNIQUE (topic, name)
+        is_overdue INTEGER NOT NULL, UNIQUE (topic, name)
     );
+    CREATE INDEX latest_overdue ON latest (name) WHERE is_overdue;
     CREATE INDEX latest_by_event ON latest (event);
     CREATE TABLE failures (
         subject TEXT NOT NULL, kind INTEGER NOT NULL, name TEXT NOT NULL, event INTEGER NOT NULL,
-        is_shown INTEGER NOT NULL, body TEXT NOT NULL, UNIQUE (subject, kind, name)
+        is_shown INTEGER NOT NULL, body BLOB NOT NULL, UNIQUE (subject, kind, name)
     );
     CREATE INDEX failures_by_event ON failures (event);
-    CREATE TABLE stored_files (file TEXT NOT NULL UNIQUE, sender TEXT NOT NULL, placed INTEGER NOT NULL, body TEXT NOT NULL);
+    CREATE TABLE stored_files (
+        file BLOB NOT NULL UNIQUE, sender TEXT NOT NULL, placed INTEGER NOT NULL, hash INTEGER NOT NULL
+    );
     CREATE INDEX stored_files_by_sender ON stored_files (sender, placed, file);
 ";
 
@@ -106,24 +113,14 @@ fn location_key(location: &StoragePath) -> Vec<u8> {
     [location.storage.as_str().as_bytes(), location.path.as_bytes()].concat()
 }
 
+/// Returns the value of `hash` in `copies` for the location with `key`.
+fn location_hash(key: &[u8]) -> i64 {
+    short_hash(key).cast_signed()
+}
+
 /// Returns the keys of everything below `folder`.
 fn keys_below(folder: &StoragePath) -> std::ops::Range<Vec<u8>> {
     let key = location_key(folder);
     let key = key.strip_suffix(b"/").unwrap_or(&key);
     [key, b"/"].concat()..[key, &[b'/' + 1]].concat()
-}
-
-fn encode(value: &impl Serialize) -> Result<String, IndexError> {
-    Ok(serde_json::to_string(value)?)
-}
-
-/// Runs a query for one column of JSON.
-fn select<T: DeserializeOwned>(db: &Connection, sql: &str, parameters: impl Params) -> Result<Vec<T>, IndexError> {
-    let mut statement = db.prepare_cached(sql)?;
-    let mut rows = statement.query(parameters)?;
-    let mut values = Vec::new();
-    while let Some(row) = rows.next()? {
-        values.push(serde_json::from_str(&row.get::<_, String>(0)?)?);
-    }
-    Ok(values)
 }

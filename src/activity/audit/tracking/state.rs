@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_events::partners::{PartnerRole, RelatedPartner};
-use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, Placement, TrackedFile, TrackingState};
+use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, TrackedFile, TrackingState};
 use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
 use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
@@ -12,7 +12,8 @@ use argosy_model::path::VirtualPath;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
-use super::{Stamp, Viewer, select};
+use super::codec::{Hex, select};
+use super::{Stamp, Viewer, copies};
 use crate::IndexError;
 
 /// Maximum number of downloads that are kept for a file. The audit log has all of them.
@@ -67,7 +68,6 @@ pub(super) struct Arrival {
     sender: Option<String>,
     sender_id: Option<ObjectId>,
     pub tenant: Option<ObjectId>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     partner: Option<FilePartner>,
     storage: Option<Name>,
     size: u64,
@@ -203,29 +203,24 @@ pub(super) struct FileRow {
     /// The last name that the sender or an administrator gave it, and the tenant of that event.
     renamed: Option<(Stamp, String, Option<ObjectId>)>,
     /// The administrators who have renamed or moved it, each with the tenant of that event.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     renamed_by: BTreeSet<(String, Option<ObjectId>)>,
-    sha256: Option<(Stamp, String)>,
+    sha256: Option<(Stamp, Hex)>,
     /// The downloads, each with the tenant of its event.
     downloads: Vec<(Download, Option<ObjectId>)>,
     /// One entry for each tenant that has handled the file.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<TenantEntry>,
     /// The partners that its events concern.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub partners: BTreeSet<FilePartner>,
     /// The partner that sent it over AS2 into an account that is not its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     as2_sender: Option<FilePartner>,
     /// For an archive or a marker, the tracking IDs of the files from which it was made.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub made_from: BTreeSet<String>,
     /// Whether one of its events belongs to no tenant.
     is_central: bool,
 }
 
 /// Returns the hash of the file itself. A delivery has that of the steps' output, but each step has an earlier event.
-fn source_hash(event: &Event) -> Option<String> {
+fn source_hash(event: &Event) -> Option<Hex> {
     let hash = match event {
         Event::FileOperation(operation) if operation.verb != FileVerb::Edited => operation.details.sha256.as_ref()?,
         Event::TransferStep { sha256, .. } | Event::As2Received { sha256, .. } | Event::As2Sent { sha256, .. } => {
@@ -233,12 +228,12 @@ fn source_hash(event: &Event) -> Option<String> {
         }
         _ => event.transferred_file().filter(|file| !file.marker)?.sha256.as_ref()?,
     };
-    (!hash.is_empty()).then(|| hash.clone())
+    (!hash.is_empty()).then(|| Hex::new(hash))
 }
 
 impl FileRow {
     pub fn load(db: &Connection, id: &str) -> Result<Option<Self>, IndexError> {
-        Ok(select(db, "SELECT body FROM files WHERE id = ?", [id])?.pop())
+        Ok(select(db, "SELECT body FROM files WHERE id = ?", [Hex::new(id)])?.pop())
     }
 
     /// Returns the account or external user that uploaded the file.
@@ -404,17 +399,12 @@ impl FileRow {
         let downloads = self.downloads.iter().filter(|(_, tenant)| viewer.covers(*tenant));
         let downloads = Vec::from_iter(downloads.map(|(download, _)| download.clone()));
 
-        let sql = "SELECT body FROM copies WHERE file = ? AND current_location IS NOT NULL ORDER BY placed DESC, hash LIMIT 100";
-        let copies = Vec::from_iter(
-            select::<Placement>(db, sql, [id])?
-                .into_iter()
-                .map(|placement| placement.copy),
-        );
+        let copies = Vec::from_iter(copies::of_file(db, id)?.into_iter().map(|placement| placement.copy));
 
         let passes: Vec<Pass> = select(
             db,
             "SELECT body FROM passes WHERE file = ? ORDER BY urgency, hash LIMIT 100",
-            [id],
+            [Hex::new(id)],
         )?;
         let current = passes
             .iter()
@@ -475,7 +465,7 @@ impl FileRow {
             partners: partners.into_iter().collect(),
             storage: arrival.storage.clone(),
             size: arrival.size,
-            sha256: sha256.map(|(_, hash)| hash),
+            sha256: sha256.map(|(_, hash)| hash.to_string()),
             arrived_at: arrival.stamp.time(),
             state,
             reason,
@@ -503,7 +493,6 @@ struct Progress {
     doubt: Option<Report>,
     trouble: Option<Report>,
     /// The latest hold for a release.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     held: Option<Stamp>,
 }
 
@@ -558,7 +547,7 @@ pub(super) struct Pass {
     transfer: Name,
     source: StoragePath,
     size: Option<(Stamp, u64)>,
-    sha256: Option<(Stamp, String)>,
+    sha256: Option<(Stamp, Hex)>,
     /// Whether the transfer itself has named the destinations, when, and which.
     wanted: Option<(bool, Stamp, Vec<String>)>,
     completed: Option<Stamp>,
@@ -676,7 +665,7 @@ impl Pass {
                 source: DeliverySource {
                     location: self.source.clone(),
                     size: self.size.map_or(0, |(_, size)| size),
-                    sha256: self.sha256.clone().map(|(_, hash)| hash),
+                    sha256: self.sha256.clone().map(|(_, hash)| hash.to_string()),
                 },
             }
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::files::TrackingFilter;
-use argosy_events::tracking::{Placement, TrackedFile};
+use argosy_events::tracking::TrackedFile;
 use argosy_model::catalog::{Kind, ObjectId, ObjectKey};
 use serde_json::{Value, json};
 
@@ -195,11 +195,55 @@ async fn filters_ignore_case_and_rows_expire_with_their_events() {
     }
     node.store.remove_replica(&journal_id("a")).unwrap();
     node.update().await;
-    for table in ["files", "file_terms", "passes", "copies", "totals", "latest"] {
+    for table in [
+        "files",
+        "file_terms",
+        "passes",
+        "copies",
+        "totals",
+        "total_parts",
+        "latest",
+    ] {
         let has_rows = node
             .index
             .read(move |db| Ok(db.prepare(&format!("SELECT 1 FROM {table}"))?.exists([])?));
         assert!(!has_rows.await.unwrap(), "{table}");
+    }
+}
+
+#[tokio::test]
+async fn totals_are_exact_for_whole_and_partial_days() {
+    const DAY: i64 = 86_400_000;
+    let midnight = NOW - NOW % DAY;
+    let times = [-1, 0, 1, DAY - 1, DAY, 5 * DAY + 7].map(|offset| midnight + offset);
+
+    let node = Fixture::new();
+    for time in times {
+        node.append("a", [(time, events(&format!("{time:020x}"), "upload").remove(0))]);
+        node.update().await;
+    }
+
+    let bounds = [times.as_slice(), &[0, i64::MAX]].concat();
+    for (start, end) in bounds
+        .iter()
+        .flat_map(|start| bounds.iter().map(move |end| (*start, *end)))
+    {
+        let expected = times.into_iter().filter(|time| (start..end).contains(time)).count() as u64;
+
+        let totals = node
+            .index
+            .totals(Scope::Account, UnixMillis(start)..UnixMillis(end), None);
+        let files = totals.await.unwrap().get("Acme").map(|sum| sum.arrived.files);
+        assert_eq!(files, (expected > 0).then_some(expected), "{start} {end}");
+
+        let names = vec!["Acme".to_owned(), "Ac".to_owned()];
+        let limits = vec![UnixMillis(start), UnixMillis(end)];
+        let intervals = node.index.intervals_of(Scope::Account, names, limits, None).await;
+        assert_eq!(
+            intervals.unwrap()[0].totals.arrived.bytes,
+            5 * expected,
+            "{start} {end}"
+        );
     }
 }
 
@@ -367,9 +411,8 @@ async fn archives_and_markers_are_from_the_partners_of_their_files() {
         ] {
             let location: StoragePath = serde_json::from_value(json!({"storage": "s", "path": path})).unwrap();
             let key = location_key(&location);
-            let sql = "SELECT body FROM copies WHERE current_location = ?";
-            let placed = node.index.read(move |db| select::<Placement>(db, sql, [&key])).await;
-            let id = placed.unwrap().remove(0).tracking.id;
+            let placed = node.index.read(move |db| copies::at(db, &key)).await;
+            let id = placed.unwrap().unwrap().tracking.id;
 
             let found = node.index.sending_partners(vec![id]).await.unwrap();
             assert_eq!(BTreeSet::from_iter(found), BTreeSet::from_iter(expected), "{path}");

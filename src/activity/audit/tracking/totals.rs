@@ -1,4 +1,7 @@
 //! The numbers and sizes of files over time.
+//!
+//! `totals` has one row for each name and day in UTC. `total_parts` divides such a row by the time of day, and is read
+//! only for a day that a period covers in part.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,12 +16,15 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use rusqlite::{Connection, params};
 
+use super::codec::{decode, encode};
 use super::state::FileRow;
 use super::transfer_subject;
 use crate::{AuditIndex, IndexError, SearchError};
 
 /// A quarter of an hour in milliseconds. In every time zone, a day starts at a multiple of it.
-const QUARTER: i64 = 900_000;
+pub const QUARTER: i64 = 900_000;
+
+const DAY: i64 = 86_400_000;
 
 /// What the totals are about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,12 +52,26 @@ enum Counter {
     Failures,
 }
 
-/// The scope, time, tenant, name and counter of a row, and whether a partner's row has the same files.
-type RowKey = (Scope, i64, String, String, Counter, bool);
+/// The numbers of files and bytes for each [`Counter`].
+type Sums = [[i64; 2]; 6];
 
-/// The numbers of files and bytes to add to the rows of `totals`.
+/// The key of a row of `totals`.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RowKey {
+    scope: Scope,
+    day: i64,
+    /// Whether a partner's row has the same files.
+    has_partner: bool,
+    name: String,
+    tenant: String,
+}
+
+/// Numbers of files and bytes, by millisecond of the day and counter.
+type Parts = BTreeMap<(i64, Counter), [i64; 2]>;
+
+/// What is to be added to the rows of `totals`.
 #[derive(Default)]
-pub(super) struct Changes(BTreeMap<RowKey, [i64; 2]>);
+pub(super) struct Changes(BTreeMap<RowKey, Parts>);
 
 /// Something that has happened to a file of a size at a time.
 #[derive(Clone, Copy)]
@@ -81,11 +101,15 @@ impl Changes {
         }: Occurrence,
     ) {
         let time = time.0 - if scope < Scope::Account { time.0 % QUARTER } else { 0 };
-        let tenant = tenant.map(|id| id.to_string()).unwrap_or_default();
-        let [files, bytes] = self
-            .0
-            .entry((scope, time, tenant, name.to_owned(), counter, has_partner))
-            .or_default();
+        let key = RowKey {
+            scope,
+            day: time / DAY,
+            has_partner,
+            name: name.to_owned(),
+            tenant: tenant.map(|id| id.to_string()).unwrap_or_default(),
+        };
+
+        let [files, bytes] = self.0.entry(key).or_default().entry((time % DAY, counter)).or_default();
         *files += times;
         // A sparse file can have any size, and must not make a sum overflow.
         *bytes += times * size.min(1 << 44).cast_signed();
@@ -191,94 +215,183 @@ impl Changes {
     }
 
     pub fn write(self, db: &Connection) -> Result<(), IndexError> {
-        let mut add = db.prepare_cached(
-            "INSERT INTO totals VALUES (?1, ?2, ?7, ?3, ?4, ?5, ?6, ?8)
-             ON CONFLICT DO UPDATE SET files = files + ?5, bytes = CAST(bytes + ?6 AS INTEGER)",
+        let mut add_part = db.prepare_cached(
+            "INSERT INTO total_parts VALUES (?1, ?2, ?3, ?4, ?5)
+             ON CONFLICT DO UPDATE SET files = files + ?4, bytes = CAST(bytes + ?5 AS INTEGER)",
         )?;
-        for ((scope, time, tenant, name, counter, has_partner), [files, bytes]) in
-            self.0.into_iter().filter(|(_, change)| *change != [0; 2])
-        {
-            add.execute(params![
-                scope as u8,
-                time,
-                name,
-                counter as u8,
-                files,
-                bytes,
-                tenant,
-                has_partner
+        let mut replace = db.prepare_cached("INSERT OR REPLACE INTO totals VALUES (?, ?, ?, ?, ?, ?, ?)")?;
+
+        for (key, mut parts) in self.0 {
+            parts.retain(|_, change| *change != [0; 2]);
+            if parts.is_empty() {
+                continue;
+            }
+
+            let (number, mut sums) = load(db, &key)?;
+            for ((time, counter), [files, bytes]) in parts {
+                add_part.execute([number, time, counter as i64, files, bytes])?;
+                add_part_to(&mut sums, counter as usize, [files, bytes]);
+            }
+
+            let body = encode(&sums)?;
+            replace.execute(params![
+                key.scope as u8,
+                key.day,
+                key.has_partner,
+                key.name,
+                key.tenant,
+                number,
+                body
             ])?;
         }
+
         Ok(())
     }
 }
 
-/// Removes the totals before the millisecond `time`.
+/// Returns the number and the sums of a row, which may be new.
+fn load(db: &Connection, key: &RowKey) -> Result<(i64, Sums), IndexError> {
+    let mut select = db.prepare_cached(
+        "SELECT number, body FROM totals WHERE scope = ? AND day = ? AND has_partner = ? AND name = ? AND tenant = ?",
+    )?;
+    let mut rows = select.query(params![key.scope as u8, key.day, key.has_partner, key.name, key.tenant])?;
+    if let Some(row) = rows.next()? {
+        return Ok((row.get(0)?, decode(row, 1)?));
+    }
+
+    // Every row has a part.
+    let mut next = db.prepare_cached("SELECT coalesce(max(total), 0) + 1 FROM total_parts")?;
+    let number = next.query_row([], |row| row.get(0))?;
+    Ok((number, Sums::default()))
+}
+
+fn add_part_to(sums: &mut Sums, counter: usize, [files, bytes]: [i64; 2]) {
+    if let Some(sum) = sums.get_mut(counter) {
+        *sum = [sum[0] + files, sum[1].saturating_add(bytes)];
+    }
+}
+
+fn add_sums_to(totals: &mut Totals, sums: Sums) {
+    let amounts = [
+        &mut totals.arrived,
+        &mut totals.delivered,
+        &mut totals.downloaded,
+        &mut totals.rejected,
+        &mut totals.failed,
+        &mut totals.failures,
+    ];
+    for (amount, [files, bytes]) in amounts.into_iter().zip(sums) {
+        amount.files += u64::try_from(files).unwrap_or(0);
+        amount.bytes = amount.bytes.saturating_add(u64::try_from(bytes).unwrap_or(0));
+    }
+}
+
+/// Removes the totals of the days before that of the millisecond `time`.
 pub(super) fn remove_before(db: &Connection, time: i64) -> Result<(), IndexError> {
-    for (scope, length) in [
-        (Scope::Cluster, QUARTER),
-        (Scope::Transfer, QUARTER),
-        (Scope::Account, 1),
-        (Scope::Storage, 1),
-        (Scope::Partner, 1),
+    let expired = "FROM totals WHERE scope = ? AND day < ?";
+    for scope in [
+        Scope::Cluster,
+        Scope::Transfer,
+        Scope::Account,
+        Scope::Storage,
+        Scope::Partner,
     ] {
+        let parameters = [scope as i64, time / DAY];
         db.execute(
-            "DELETE FROM totals WHERE scope = ? AND time <= ?",
-            [scope as i64, time - length],
+            &format!("DELETE FROM total_parts WHERE total IN (SELECT number {expired})"),
+            parameters,
         )?;
+        db.execute(&format!("DELETE {expired}"), parameters)?;
     }
     Ok(())
 }
 
-/// The rows of a scope that a sum covers.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Rows {
-    All,
-    WithoutPartner,
+/// Adds up the parts of the row `number` from the milliseconds `times` of its day.
+fn sum_parts(db: &Connection, number: i64, times: &Range<i64>) -> Result<Sums, IndexError> {
+    let mut select =
+        db.prepare_cached("SELECT counter, files, bytes FROM total_parts WHERE total = ? AND time >= ? AND time < ?")?;
+    let mut rows = select.query([number, times.start, times.end])?;
+
+    let mut sums = Sums::default();
+    while let Some(row) = rows.next()? {
+        add_part_to(&mut sums, usize::from(row.get::<_, u8>(0)?), [row.get(1)?, row.get(2)?]);
+    }
+    Ok(sums)
 }
 
-fn sum(
-    db: &Connection,
+/// The rows that a sum covers.
+struct Selection {
     scope: Scope,
-    covered: Rows,
-    period: Range<UnixMillis>,
-    tenants: Option<&TenantIds>,
-) -> Result<BTreeMap<String, Totals>, IndexError> {
-    let mut select = db.prepare_cached(
-        "SELECT name, counter, files, bytes, tenant, has_partner FROM totals
-         WHERE scope = ? AND time >= ? AND time < ? AND files > 0",
-    )?;
-    let mut rows = select.query([scope as i64, period.start.0, period.end.0])?;
+    /// Whether to include the files that a partner's row also has.
+    with_partners: bool,
+    tenants: Option<Vec<String>>,
+}
 
-    let tenants = tenants.map(|ids| Vec::from_iter(ids.iter().map(ObjectId::to_string)));
-    let mut sums = BTreeMap::new();
-    while let Some(row) = rows.next()? {
-        if let Some(tenants) = &tenants
-            && !tenants.contains(&row.get(4)?)
-        {
-            continue;
-        }
-        if covered == Rows::WithoutPartner && row.get::<_, bool>(5)? {
-            continue;
-        }
-
-        let Totals {
-            arrived,
-            delivered,
-            downloaded,
-            rejected,
-            failed,
-            failures,
-        } = sums.entry(row.get(0)?).or_default();
-        if let Some(amount) =
-            [arrived, delivered, downloaded, rejected, failed, failures].get_mut(usize::from(row.get::<_, u8>(1)?))
-        {
-            amount.files += row.get::<_, i64>(2)?.unsigned_abs();
-            amount.bytes = amount.bytes.saturating_add(row.get::<_, i64>(3)?.unsigned_abs());
+impl Selection {
+    fn new(scope: Scope, tenants: Option<TenantIds>) -> Self {
+        Self {
+            scope,
+            with_partners: true,
+            tenants: tenants.map(|ids| Vec::from_iter(ids.iter().map(ObjectId::to_string))),
         }
     }
 
-    Ok(sums)
+    /// Calls `visit` with the name and the sums of each row in `period` that has files, for one name or for all.
+    fn visit(
+        &self,
+        db: &Connection,
+        name: Option<&str>,
+        period: &Range<UnixMillis>,
+        mut visit: impl FnMut(String, Sums),
+    ) -> Result<(), IndexError> {
+        let mut next_day = db.prepare_cached("SELECT min(day) FROM totals WHERE scope = ? AND day > ?")?;
+        let mut select = db.prepare_cached(
+            "SELECT name, tenant, number, body FROM totals
+             WHERE scope = ? AND day = ? AND has_partner IN (0, ?) AND name BETWEEN ? AND ?",
+        )?;
+
+        let scope = self.scope as i64;
+        let first = name.unwrap_or("");
+        let last = name.unwrap_or("\u{10ffff}");
+        let mut previous = period.start.0 / DAY - 1;
+
+        while let Some(day) = next_day.query_row([scope, previous], |row| row.get::<_, Option<i64>>(0))?
+            && day * DAY < period.end.0
+        {
+            let times = period.start.0.max(day * DAY) - day * DAY..period.end.0 - day * DAY;
+            let is_whole_day = times.start == 0 && times.end >= DAY;
+
+            let mut rows = select.query(params![scope, day, self.with_partners, first, last])?;
+            while let Some(row) = rows.next()? {
+                if let Some(tenants) = &self.tenants
+                    && !tenants.contains(&row.get(1)?)
+                {
+                    continue;
+                }
+
+                let sums: Sums = if is_whole_day {
+                    decode(row, 3)?
+                } else {
+                    sum_parts(db, row.get(2)?, &times)?
+                };
+                if sums.iter().any(|[files, _]| *files > 0) {
+                    visit(row.get(0)?, sums);
+                }
+            }
+
+            previous = day;
+        }
+
+        Ok(())
+    }
+
+    fn by_name(&self, db: &Connection, period: &Range<UnixMillis>) -> Result<BTreeMap<String, Totals>, IndexError> {
+        let mut totals = BTreeMap::<String, Totals>::new();
+        self.visit(db, None, period, |name, sums| {
+            add_sums_to(totals.entry(name).or_default(), sums);
+        })?;
+        Ok(totals)
+    }
 }
 
 impl AuditIndex {
@@ -289,8 +402,8 @@ impl AuditIndex {
         period: Range<UnixMillis>,
         tenants: Option<TenantIds>,
     ) -> Result<BTreeMap<String, Totals>, SearchError> {
-        self.read(move |db| sum(db, scope, Rows::All, period, tenants.as_ref()))
-            .await
+        let selection = Selection::new(scope, tenants);
+        self.read(move |db| selection.by_name(db, &period)).await
     }
 
     /// Like [`totals`](Self::totals), without what [`Scope::Partner`] has under the partner of an account or storage.
@@ -300,8 +413,11 @@ impl AuditIndex {
         period: Range<UnixMillis>,
         tenants: Option<TenantIds>,
     ) -> Result<BTreeMap<String, Totals>, SearchError> {
-        self.read(move |db| sum(db, scope, Rows::WithoutPartner, period, tenants.as_ref()))
-            .await
+        let selection = Selection {
+            with_partners: false,
+            ..Selection::new(scope, tenants)
+        };
+        self.read(move |db| selection.by_name(db, &period)).await
     }
 
     /// Returns the totals of the cluster or of `tenants` between each two of `times`, which are whole quarters of an hour.
@@ -310,16 +426,35 @@ impl AuditIndex {
         times: Vec<UnixMillis>,
         tenants: Option<TenantIds>,
     ) -> Result<Vec<Interval>, SearchError> {
+        self.intervals_of(Scope::Cluster, vec![String::new()], times, tenants)
+            .await
+    }
+
+    /// Returns the sum over `names` in `scope` between each two of `times`. Other names cost nothing.
+    pub async fn intervals_of(
+        self: &Arc<Self>,
+        scope: Scope,
+        names: Vec<String>,
+        times: Vec<UnixMillis>,
+        tenants: Option<TenantIds>,
+    ) -> Result<Vec<Interval>, SearchError> {
+        let selection = Selection::new(scope, tenants);
         self.read(move |db| {
-            let interval = |pair: &[UnixMillis]| {
-                Ok(Interval {
-                    start: pair[0],
-                    totals: sum(db, Scope::Cluster, Rows::All, pair[0]..pair[1], tenants.as_ref())?
-                        .remove("")
-                        .unwrap_or_default(),
-                })
-            };
-            times.windows(2).map(interval).collect()
+            let mut intervals = Vec::new();
+            for pair in times.windows(2) {
+                let period = pair[0]..pair[1];
+                let mut totals = Totals::default();
+                for name in &names {
+                    selection.visit(db, Some(name.as_str()), &period, |_, sums| {
+                        add_sums_to(&mut totals, sums)
+                    })?;
+                }
+                intervals.push(Interval {
+                    start: period.start,
+                    totals,
+                });
+            }
+            Ok(intervals)
         })
         .await
     }

@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::movement::{Movement, movements};
-use super::{FileCursor, FileSearch, Viewer, keys_below, location_key, select};
+use super::{FileCursor, FileSearch, Viewer, copies, keys_below, location_key};
 use crate::AuditIndex;
 use crate::search::limits::QUEUE_TIMEOUT;
 
@@ -269,7 +269,7 @@ impl Tracker for FileTracker {
             return placement;
         }
         let query = move |db: &rusqlite::Connection| {
-            let placement = select(db, "SELECT body FROM copies WHERE current_location = ?", [&key])?.pop();
+            let placement = copies::at(db, &key)?;
             Ok((key, placement))
         };
         let (key, placement): (_, Option<Placement>) = self.index.look_up(query).await?;
@@ -279,10 +279,10 @@ impl Tracker for FileTracker {
 
     async fn find_below(&self, folder: &StoragePath, limit: usize) -> Vec<Placement> {
         let keys = keys_below(folder);
-        let sql = "SELECT body FROM copies WHERE current_location >= ? AND current_location < ? LIMIT ?";
+        let condition = "is_current AND location >= ? AND location < ? LIMIT ?";
         let indexed = self
             .index
-            .look_up(move |db| select::<Placement>(db, sql, params![keys.start, keys.end, limit as u32]))
+            .look_up(move |db| copies::select(db, condition, params![keys.start, keys.end, limit as u32]))
             .await;
         let indexed = indexed
             .into_iter()

@@ -11,10 +11,11 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use rusqlite::{Connection, params};
 
+use super::codec::Hex;
 use super::failures::{self, Failure};
 use super::names::is_auxiliary;
 use super::state::{FileRow, name_of};
-use super::{Stamp, Viewer, encode, keys_below, location_key, select};
+use super::{Stamp, Viewer, copies, keys_below, location_hash, location_key};
 use crate::{AuditIndex, IndexError, SearchError};
 
 /// Maximum number of files in a result for one account or one outbox. The latest are taken.
@@ -81,8 +82,7 @@ impl Outbox {
 
     fn refresh(&mut self, db: &Connection) -> Result<(), IndexError> {
         for placed in std::mem::take(&mut self.files) {
-            let sql = "SELECT body FROM copies WHERE current_location = ?";
-            let current = select::<Placement>(db, sql, [location_key(&placed.copy.location)])?.pop();
+            let current = copies::at(db, &location_key(&placed.copy.location))?;
             if current.as_ref() == Some(&placed) && self.is_waiting(db, &placed)? {
                 self.files.push(placed);
             }
@@ -102,9 +102,9 @@ fn placed_below(
     let first = Stamp::new(period.start, 0).0;
     let end = Stamp::new(period.end, 0).0;
 
-    let sql = "SELECT body FROM copies WHERE current_location >= ? AND current_location < ?
-               AND placed >= ? AND placed < ? ORDER BY placed DESC, file LIMIT ?";
-    select(db, sql, params![keys.start, keys.end, first, end, limit])
+    let condition = "is_current AND location >= ? AND location < ?
+                     AND placed >= ? AND placed < ? ORDER BY placed DESC, file LIMIT ?";
+    copies::select(db, condition, params![keys.start, keys.end, first, end, limit])
 }
 
 /// Returns whether `placed` has arrived, and has been neither delivered from there, downloaded nor given up.
@@ -128,14 +128,12 @@ fn is_untaken(db: &Connection, placed: &Placement) -> Result<bool, IndexError> {
 /// Derives the row of the file `id` in `stored_files` from `row` and from its copies.
 pub(super) fn update_stored(db: &Connection, id: &str, row: &FileRow) -> Result<(), IndexError> {
     db.prepare_cached("DELETE FROM stored_files WHERE file = ?")?
-        .execute([id])?;
+        .execute([Hex::new(id)])?;
     if row.arrival.is_some() {
         return Ok(());
     }
 
-    let sql =
-        "SELECT body FROM copies WHERE file = ? AND current_location IS NOT NULL ORDER BY placed DESC, hash LIMIT 1";
-    let Some(placed) = select::<Placement>(db, sql, [id])?.pop() else {
+    let Some(placed) = copies::of_file(db, id)?.into_iter().next() else {
         return Ok(());
     };
 
@@ -149,8 +147,9 @@ pub(super) fn update_stored(db: &Connection, id: &str, row: &FileRow) -> Result<
         && is_upload
         && !is_auxiliary(&name_of(&copy.location.path))
     {
+        let hash = location_hash(&location_key(&copy.location));
         db.prepare_cached("INSERT INTO stored_files VALUES (?, ?, ?, ?)")?
-            .execute(params![id, sender, copy.since.0, encode(&placed)?])?;
+            .execute(params![Hex::new(id), sender, copy.since.0, hash])?;
     }
     Ok(())
 }
@@ -158,17 +157,19 @@ pub(super) fn update_stored(db: &Connection, id: &str, row: &FileRow) -> Result<
 /// Returns the stored files from `since` on. The cost does not depend on how many one sender has.
 fn list_stored(db: &Connection, since: UnixMillis) -> Result<Vec<Placement>, IndexError> {
     let mut next_sender = db.prepare_cached("SELECT min(sender) FROM stored_files WHERE sender > ?")?;
+    let mut select = db.prepare_cached(
+        "SELECT file, hash FROM stored_files WHERE sender = ? AND placed >= ? ORDER BY placed DESC, file DESC LIMIT ?",
+    )?;
     let mut stored = Vec::new();
     let mut previous = String::new();
 
     while let Some(sender) = next_sender.query_row([&previous], |row| row.get::<_, Option<String>>(0))? {
-        let sql =
-            "SELECT body FROM stored_files WHERE sender = ? AND placed >= ? ORDER BY placed DESC, file DESC LIMIT ?";
-        stored.extend(select::<Placement>(
-            db,
-            sql,
-            params![sender, since.0, MAX_FILES as u32],
-        )?);
+        let mut rows = select.query(params![sender, since.0, MAX_FILES as u32])?;
+        while let Some(row) = rows.next()? {
+            let file: Hex = row.get(0)?;
+            let hash: i64 = row.get(1)?;
+            stored.extend(copies::select(db, "file = ? AND hash = ?", params![file, hash])?);
+        }
         previous = sender;
     }
 

@@ -10,10 +10,11 @@ use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
 use rusqlite::{Connection, OptionalExtension, params};
 
+use super::codec::{Hex, encode, select};
 use super::movement::{Marker, Movement, movements};
 use super::state::{FileRow, Pass};
 use super::totals::{self, Changes};
-use super::{Stamp, Topic, Viewer, encode, failures, latest, list, location_key, select, unfinished};
+use super::{Stamp, Topic, Viewer, copies, failures, latest, list, location_hash, location_key, unfinished};
 use crate::IndexError;
 use crate::search::limits::INDEX_BATCH_RECORDS;
 
@@ -195,7 +196,7 @@ impl<'a> Update<'a> {
                 let stored = select(
                     db,
                     "SELECT body FROM passes WHERE file = ? AND hash = ?",
-                    params![id, hash],
+                    params![Hex::new(id), hash],
                 )?
                 .pop();
                 entry.insert(stored.unwrap_or_else(|| Pass::new(transfer, source)))
@@ -213,31 +214,30 @@ impl<'a> Update<'a> {
     ) -> Result<(), IndexError> {
         let db = self.db;
         let location = location_key(&placement.copy.location);
-        let hash = short_hash(&location).cast_signed();
+        let hash = location_hash(&location);
 
-        let mut occupant = db.prepare_cached("SELECT file FROM copies WHERE current_location = ?")?;
-        if let Some(id) = occupant
-            .query_row([&location], |row| row.get::<_, String>(0))
-            .optional()?
-        {
-            self.file(&id)?;
-            db.prepare_cached("UPDATE copies SET current_location = NULL WHERE current_location = ?")?
+        let mut occupant = db.prepare_cached("SELECT file FROM copies WHERE is_current AND location = ?")?;
+        if let Some(id) = occupant.query_row([&location], |row| row.get::<_, Hex>(0)).optional()? {
+            self.file(&id.to_string())?;
+            db.prepare_cached("UPDATE copies SET is_current = 0 WHERE is_current AND location = ?")?
                 .execute([&location])?;
         }
 
         let placed = if *is_present { stamp.0 } else { 0 };
         let state = 2 * order.0 + i64::from(*is_present);
+        let file = Hex::new(&placement.tracking.id);
+        let body = encode(&copies::Body::of(placement))?;
         db.prepare_cached(
-            "INSERT INTO copies VALUES (?1, ?2, ?3, ?4, ?5, NULL) ON CONFLICT DO UPDATE
-             SET body = iif(?3 > placed, ?5, body), placed = max(placed, ?3), state = max(state, ?4)",
+            "INSERT INTO copies VALUES (?1, ?2, ?3, ?4, 0, ?5, ?6) ON CONFLICT DO UPDATE
+             SET body = iif(?3 > placed, ?6, body), placed = max(placed, ?3), state = max(state, ?4)",
         )?
-        .execute(params![placement.tracking.id, hash, placed, state, encode(placement)?])?;
+        .execute(params![file, hash, placed, state, location, body])?;
 
         db.prepare_cached(
-            "UPDATE copies SET current_location = ? WHERE state & 1
-             AND rowid = (SELECT rowid FROM copies WHERE hash = ? ORDER BY placed DESC, file LIMIT 1)",
+            "UPDATE copies SET is_current = 1 WHERE state & 1 AND hash = ?1
+             AND file = (SELECT file FROM copies WHERE hash = ?1 ORDER BY placed DESC, file LIMIT 1)",
         )?
-        .execute(params![location, hash])?;
+        .execute([hash])?;
 
         Ok(())
     }
@@ -258,11 +258,12 @@ impl<'a> Update<'a> {
             },
         ) in self.files
         {
+            let stored_id = Hex::new(&id);
             for (hash, pass) in passes {
                 db.prepare_cached(
                     "INSERT INTO passes VALUES (?1, ?2, ?3, ?4) ON CONFLICT DO UPDATE SET urgency = ?3, body = ?4",
                 )?
-                .execute(params![id, hash, pass.urgency(), encode(&pass)?])?;
+                .execute(params![stored_id, hash, pass.urgency(), encode(&pass)?])?;
             }
 
             let current = count(&mut self.totals, &row, row.describe(db, &id, &Viewer::Cluster)?, 1);
@@ -270,7 +271,12 @@ impl<'a> Update<'a> {
                 "INSERT INTO files VALUES (?1, ?2, ?3, ?4)
                  ON CONFLICT DO UPDATE SET first = min(first, ?2), key = ?3, body = ?4",
             )?
-            .execute(params![id, first, current.as_ref().map(|(key, _)| key), encode(&row)?])?;
+            .execute(params![
+                stored_id,
+                first,
+                current.as_ref().map(|(key, _)| key),
+                encode(&row)?
+            ])?;
 
             self.failures.add_file(&id, &row);
             if indexed.is_none() && !row.partners.is_empty() {

@@ -63,7 +63,14 @@ impl<'de> serde::Deserialize<'de> for VirtualPath {
             Text(String),
             Bytes(Vec<u8>),
         }
-        let bytes = match Encoded::deserialize(deserializer)? {
+
+        // Postcard cannot tell the two forms apart, and writes the same bytes for both.
+        let encoded = if deserializer.is_human_readable() {
+            Encoded::deserialize(deserializer)?
+        } else {
+            Encoded::Bytes(Vec::<u8>::deserialize(deserializer)?)
+        };
+        let bytes = match encoded {
             Encoded::Text(text) => text.into_bytes(),
             Encoded::Bytes(bytes) => bytes,
         };

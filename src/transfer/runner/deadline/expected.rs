@@ -236,7 +236,7 @@ impl WatchedFolder for Arrivals {
         }
 
         tokio::time::sleep(REPLICATION_DELAY).await;
-        self.index.catch_up().await;
+        self.index.catch_up_since(since).await;
 
         let path = String::from_utf8_lossy(folder.path.as_bytes());
 
