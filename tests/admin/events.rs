@@ -11,7 +11,7 @@ pub fn read_journal(cluster: &Cluster, node: usize) -> Vec<Value> {
     let folder = cluster.nodes[node].data_dir.join("events");
     let mut events = Vec::new();
     for segment in argosy_events::list_segments(&folder).unwrap() {
-        let text = std::fs::read_to_string(segment.path).unwrap();
+        let text = String::from_utf8(segment.read().unwrap()).unwrap();
         let complete_len = text.rfind('\n').map_or(0, |end| end + 1);
         events.extend(
             text[..complete_len]

@@ -16,7 +16,7 @@ const RETENTION_TIMEOUT: Duration = Duration::from_secs(60);
 fn text(dir: &Path) -> String {
     let segments = list_segments(dir).unwrap().into_iter();
     segments
-        .map(|segment| std::fs::read_to_string(segment.path).unwrap())
+        .map(|segment| String::from_utf8(segment.read().unwrap()).unwrap())
         .collect()
 }
 

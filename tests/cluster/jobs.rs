@@ -15,8 +15,10 @@ fn job_moves_on_drain_and_failure_and_can_be_paused() {
     };
     let jobs = |observer: usize| cluster.api(observer).get("/api/v1/jobs").assert_ok().json()["jobs"].clone();
     let backups_by = |node: usize| {
-        let files = std::fs::read_dir(cluster.nodes[node].data_dir.join("events")).unwrap();
-        let journal = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap_or_default());
+        let files = argosy_events::list_segments(&cluster.nodes[node].data_dir.join("events")).unwrap();
+        let journal = files
+            .iter()
+            .map(|file| String::from_utf8(file.read().unwrap()).unwrap_or_default());
         let journal: String = journal.collect();
         let is_backup = |line: &&str| line.contains("\"scheduled-backup\"") && line.contains("\"success\"");
         journal.lines().filter(is_backup).count()

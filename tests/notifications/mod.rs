@@ -85,8 +85,8 @@ impl Fixture {
     fn assert_hidden(&self, secrets: &[&str]) {
         let node = &self.cluster.nodes[0];
         let mut text = node.log_text() + &self.cli("export", "").assert_ok().combined();
-        for segment in std::fs::read_dir(node.data_dir.join("events")).unwrap() {
-            text += &String::from_utf8_lossy(&std::fs::read(segment.unwrap().path()).unwrap());
+        for segment in argosy_events::list_segments(&node.data_dir.join("events")).unwrap() {
+            text += &String::from_utf8_lossy(&segment.read().unwrap());
         }
         for secret in secrets {
             assert!(!text.contains(secret), "{secret} was revealed");

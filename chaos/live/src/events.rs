@@ -228,8 +228,8 @@ fn own_records(node: &Node) -> Vec<EventRecord> {
 /// Reads a journal in the form that `journal_complete::check` expects.
 fn read_journal(folder: &Path) -> Vec<(Option<EventRecord>, bool)> {
     let mut parsed = Vec::new();
-    for file in sorted_entries(folder) {
-        let text = std::fs::read(&file).unwrap_or_default();
+    for segment in argosy_events::list_segments(folder).unwrap_or_default() {
+        let text = segment.read().unwrap_or_default();
         let mut lines = text.split_inclusive(|byte| *byte == b'\n').peekable();
         while let Some(line) = lines.next() {
             let value = if line.ends_with(b"\n") {

@@ -38,7 +38,7 @@ pub struct Extent {
     pub first: u64,
     /// The last record on stable storage.
     pub head: Head,
-    /// The total size of the files.
+    /// The total size of the files on disk.
     pub bytes: u64,
     /// The files, oldest first, if they were requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -52,7 +52,7 @@ pub struct ReadRequest {
     pub journal: JournalId,
     /// The sequence number in the file's name.
     pub file: u64,
-    /// The position in the file.
+    /// The position in the file, without compression.
     pub offset: u64,
     /// The number of bytes, at most [`MAX_READ_BYTES`].
     pub length: u64,

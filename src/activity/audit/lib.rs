@@ -1,6 +1,7 @@
 //! Replication, retention and search of the audit log, and the state of the files that follows from it.
 
 mod completeness;
+pub mod forecast;
 pub mod inventory;
 pub mod replication;
 pub mod retention;

@@ -1,4 +1,5 @@
-//! Commits checkpoints of the journals, and deletes records according to the retention settings.
+//! Commits checkpoints of the journals, compresses their closed files, and deletes records according to the retention
+//! settings.
 //!
 //! An expiry is committed before a file is deleted, so verification can tell it from a deletion by hand.
 
@@ -18,6 +19,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
 
 use super::replication::{DiskSpace, Replication, on_disk};
+use crate::forecast::{self, Forecast};
 use crate::{EXPIRY_FILE_NAME, expired_until};
 
 /// Interval at which the limits are checked.
@@ -26,6 +28,10 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(10);
 const INTERVALS_PER_CHECKPOINT: u64 = 3;
 /// Number of these intervals after which the [`RetentionClock`] is stored.
 const INTERVALS_PER_CLOCK_UPDATE: u64 = 60;
+/// Number of these intervals between forecasts.
+const INTERVALS_PER_FORECAST: u64 = 30;
+/// Time before compression is tried again after a failure. An attempt can briefly fill a disk that is nearly full.
+const COMPRESSION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Name of the file in the audit directory that stores the [`RetentionClock`].
 const CLOCK_FILE_NAME: &str = "retention-time";
 /// Timeout for committing checkpoints or expiries.
@@ -71,6 +77,43 @@ pub struct Retention {
 impl Retention {
     /// Runs until it is dropped. The node must have a configuration by now.
     pub async fn run(self) {
+        tokio::join!(self.enforce(), self.compress());
+    }
+
+    /// Compresses closed files, one at a time, so that a node that stops waits for at most one.
+    async fn compress(&self) {
+        let mut is_failing = false;
+
+        loop {
+            let mut has_progressed = false;
+            let mut failure = None;
+            for JournalExtent { id, .. } in self.replication.store.journals() {
+                match on_disk(&self.replication, move |this| this.store.compress_next(&id)).await {
+                    Ok(is_compressed) => has_progressed |= is_compressed,
+                    Err(error) => failure = Some(error),
+                }
+            }
+
+            if let Some(error) = &failure
+                && !is_failing
+            {
+                tracing::warn!(%error, "failed to compress a file of the audit log; retrying");
+            }
+            is_failing = failure.is_some();
+
+            if !has_progressed {
+                let pause = if is_failing {
+                    COMPRESSION_RETRY_INTERVAL
+                } else {
+                    RETENTION_INTERVAL
+                };
+                tokio::time::sleep(pause).await;
+            }
+        }
+    }
+
+    /// Commits checkpoints, applies the limits and updates the forecast.
+    async fn enforce(&self) {
         let stored = on_disk(&self.replication, |this| {
             std::fs::read(this.audit_dir.join(CLOCK_FILE_NAME))
         })
@@ -106,6 +149,10 @@ impl Retention {
             {
                 let store = move |this: &Replication| write_json(&this.audit_dir.join(CLOCK_FILE_NAME), &now);
                 result = result.and(on_disk(&self.replication, store).await);
+            }
+
+            if round.is_multiple_of(INTERVALS_PER_FORECAST) {
+                result = result.and(on_disk(&self.replication, update_forecast).await);
             }
 
             if let (Err(error), false) = (&result, is_failing) {
@@ -181,7 +228,7 @@ impl Retention {
             // It is repeated in the next round, and a full disk must not prevent the expiry.
             let _ = note_expiry_before_joining(this, &known);
             let journals = this.store.journals().iter().map(|journal| journal.bytes).sum();
-            let index = size_of_files(&this.audit_dir)?;
+            let index = size_of_files(&this.audit_dir, |_| true)?;
             let excess = excess_bytes(journals, index, settings.max_size.0, &this.disk_space()?);
             plan(&this.store, |id| this.is_active(id), cutoff, protected_from, excess)
         })
@@ -298,14 +345,33 @@ fn note_expiry_before_joining(this: &Replication, committed: &CommittedJournals)
     note_expiry(this, newest)
 }
 
+fn update_forecast(this: &Replication) -> io::Result<()> {
+    // SQLite's write-ahead log does not grow with the history.
+    let index = size_of_files(&this.audit_dir, |name| !name.ends_with("-wal"))?;
+    let journals: u64 = this.store.journals().iter().map(|journal| journal.bytes).sum();
+    let disk_limit = disk_limit(journals + index, &this.disk_space()?);
+
+    let daily_bytes = forecast::daily_bytes(&this.store, index, this.node.clock.now())?;
+    *this.forecast.lock() = daily_bytes.map(|daily_bytes| Forecast {
+        daily_bytes,
+        disk_limit,
+    });
+    Ok(())
+}
+
+/// Returns the size that the disk allows an audit log that now has `used` bytes.
+fn disk_limit(used: u64, disk: &DiskSpace) -> u64 {
+    // Other files that fill the disk must not displace the whole audit log.
+    (used + disk.free).saturating_sub(disk.headroom).max(disk.total / 10)
+}
+
 /// Returns how many bytes of journals must be deleted, assuming that the index shrinks in proportion.
 fn excess_bytes(journals: u64, index: u64, max_size: u64, disk: &DiskSpace) -> u64 {
-    // Other files that fill the disk must not displace the whole audit log.
-    let available = (journals + index + disk.free).saturating_sub(disk.headroom);
-    let limit = max_size.min(available.max(disk.total / 10));
+    let limit = max_size.min(disk_limit(journals + index, disk));
     let share = u128::from(limit) * u128::from(journals) / u128::from(journals + index).max(1);
-    // The index shrinks with a delay, during which its size must not cause more and more deletions.
-    journals.saturating_sub(u64::try_from(share).unwrap_or(limit).max(limit / 2))
+    // The index shrinks with a delay, during which its size must not cause more and more deletions. The lower
+    // bound leaves room for an index that is twice as large as the compressed journals.
+    journals.saturating_sub(u64::try_from(share).unwrap_or(limit).max(limit / 3))
 }
 
 /// The oldest file of a journal that may be deleted.
@@ -364,9 +430,11 @@ fn plan(
     Ok(expiries)
 }
 
-/// Returns the size of the files directly in `dir`.
-fn size_of_files(dir: &Path) -> io::Result<u64> {
-    let files = std::fs::read_dir(dir)?.filter_map(|entry| entry.ok()?.metadata().ok());
+/// Returns the size of the files directly in `dir` whose names satisfy `is_counted`.
+fn size_of_files(dir: &Path, is_counted: fn(&str) -> bool) -> io::Result<u64> {
+    let entries = std::fs::read_dir(dir)?.flatten();
+    let counted = entries.filter(|entry| is_counted(&entry.file_name().to_string_lossy()));
+    let files = counted.filter_map(|entry| entry.metadata().ok());
     Ok(files.filter(std::fs::Metadata::is_file).map(|file| file.len()).sum())
 }
 
@@ -409,7 +477,8 @@ mod tests {
         for (journals, index, max_size, free, expected) in [
             (300, 100, 400, 500, 0),
             (600, 200, 400, 100, 300),
-            (200, 700, 400, 100, 0),
+            (130, 700, 400, 100, 0),
+            (160, 240, 300, 500, 40),
             (400, 0, 9_000, 20, 30),
             (100, 0, 9_000, 0, 0),
         ] {

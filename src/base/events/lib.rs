@@ -6,6 +6,7 @@
 mod attribution;
 mod boundary;
 mod budget;
+mod compressed;
 pub mod counters;
 pub mod csv;
 mod decode;
@@ -43,7 +44,7 @@ pub use journal::{AuditWarning, Journal, JournalError, JournalFailure, Stage};
 pub use reason::{EventOutcome, ReasonCode};
 pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
 pub use request::{AdminRequest, ChangeStep, HandledFile, Requester};
-pub use segments::{Segment, list_segments};
+pub use segments::{Contents, Segment, list_segments};
 pub use store::{AppendError, JournalExtent, JournalStore, Reader};
 pub use transfer::{As2Subject, DeadlineProgress, FileOrigin, SourceAction, TransferredFile};
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 pub const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 /// Age at which a journal file is rotated. Every start of the node also begins a new file.
 pub const MAX_FILE_AGE: Duration = Duration::from_secs(24 * 3600);
+/// Size in bytes from which a closed file is compressed. Smaller ones add up to little, because there are few.
+pub const MIN_COMPRESSED_BYTES: u64 = 256 * 1024;
 /// Number of journals that a node stores, including those of former members.
 pub const MAX_JOURNALS: usize = 10_000;
 /// Memory for events that wait to be written, enough for 15,000 to 30,000. Further events are dropped.

@@ -1,5 +1,6 @@
-//! The files of a journal: naming, appending, searching and crash recovery.
+//! The files of a journal: naming, appending, compressing, searching and crash recovery.
 
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -7,41 +8,192 @@ use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 
+use crate::compressed::{self, CompressedFile};
 use crate::{Record, limits};
 
 /// The unit of reading. A binary search continues line by line once its range is this small.
 const BLOCK_BYTES: u64 = 32 * 1024;
+/// Name of the file in a journal's directory to which a segment is being compressed.
+const TEMPORARY_NAME: &str = "compressing.tmp";
 
 /// One file of a journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
-    /// The file's path.
+    /// The file's path. It changes when the file is compressed, so read the file with [`Segment::open`].
     pub path: PathBuf,
     /// The sequence number in the file's name. No record in the file has a lower one, and all earlier records do.
     pub first: u64,
-    /// The file's length. The newest file may end with records that are not synced yet.
+    /// The file's size on disk. The newest file may end with records that are not synced yet.
     pub bytes: u64,
+}
+
+impl Segment {
+    /// Opens the lines of the segment, even if it was compressed after it was listed.
+    pub fn open(&self) -> io::Result<Contents> {
+        self.name().open()
+    }
+
+    /// Returns all lines of the segment.
+    pub fn read(&self) -> io::Result<Vec<u8>> {
+        let mut lines = Vec::new();
+        self.open()?.read_to_end(&mut lines)?;
+        Ok(lines)
+    }
+
+    /// Returns whether the file is plain, and large enough to be compressed once it is closed.
+    pub fn is_compressible(&self) -> bool {
+        !self.is_compressed() && self.bytes >= limits::MIN_COMPRESSED_BYTES
+    }
+
+    fn is_compressed(&self) -> bool {
+        self.path.extension().is_some_and(|extension| extension == "gz")
+    }
+
+    fn name(&self) -> SegmentName {
+        let first = self.first;
+        let plain = if self.is_compressed() {
+            self.path.with_extension("")
+        } else {
+            self.path.clone()
+        };
+        SegmentName { first, plain }
+    }
+
+    /// Deletes both forms.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        let name = self.name();
+        ignore_missing(std::fs::remove_file(name.compressed()))?;
+        ignore_missing(std::fs::remove_file(name.plain)).map(drop)
+    }
+
+    /// Replaces a closed plain file with its compressed form, and passes the new size to `on_replaced`. Both happen
+    /// while the result of `lock` is held, which must keep the file from being deleted.
+    pub(super) fn compress<G>(&self, lock: impl FnOnce() -> G, on_replaced: impl FnOnce(u64)) -> io::Result<()> {
+        let dir = self.path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        let temporary = dir.join(TEMPORARY_NAME);
+
+        let replace = || {
+            let target = File::create(&temporary)?;
+            compressed::write(File::open(&self.path)?, self.bytes, &target)?;
+            target.sync_all()?;
+            let bytes = target.metadata()?.len();
+
+            let _locked = lock();
+            if self.path.metadata()?.len() != self.bytes {
+                return Err(io::Error::other("the file has changed while it was compressed"));
+            }
+            std::fs::rename(&temporary, self.name().compressed())?;
+            sync_dir(dir)?;
+            std::fs::remove_file(&self.path)?;
+            on_replaced(bytes);
+            Ok(())
+        };
+        replace().inspect_err(|_| drop(std::fs::remove_file(&temporary)))
+    }
+}
+
+/// A segment in either of its forms. While both exist, the plain one counts.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SegmentName {
+    pub first: u64,
+    plain: PathBuf,
+}
+
+impl SegmentName {
+    /// Returns the name that a node gives to a segment.
+    pub(super) fn new(dir: &Path, first: u64) -> Self {
+        let plain = dir.join(format!("events-{first:020}.jsonl"));
+        Self { first, plain }
+    }
+
+    fn parse(dir: &Path, file_name: &str) -> Option<Self> {
+        let plain = file_name.strip_suffix(".gz").unwrap_or(file_name);
+        Some(Self {
+            first: plain.strip_prefix("events-")?.strip_suffix(".jsonl")?.parse().ok()?,
+            plain: dir.join(plain),
+        })
+    }
+
+    fn compressed(&self) -> PathBuf {
+        self.plain.with_extension("jsonl.gz")
+    }
+
+    pub(super) fn open(&self) -> io::Result<Contents> {
+        let form = match ignore_missing(File::open(&self.plain))? {
+            Some(file) => Form::Plain(file),
+            None => Form::Compressed(CompressedFile::new(File::open(self.compressed())?)?),
+        };
+        Ok(Contents(form))
+    }
+}
+
+/// The lines of a segment. They have the same positions before and after compression.
+#[derive(Debug)]
+pub struct Contents(Form);
+
+#[derive(Debug)]
+enum Form {
+    Plain(File),
+    Compressed(CompressedFile),
+}
+
+impl Contents {
+    /// Returns the length of the lines in bytes.
+    pub fn length(&self) -> io::Result<u64> {
+        match &self.0 {
+            Form::Plain(file) => Ok(file.metadata()?.len()),
+            Form::Compressed(file) => Ok(file.length()),
+        }
+    }
+}
+
+impl Read for Contents {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match &mut self.0 {
+            Form::Plain(file) => file.read(buffer),
+            Form::Compressed(file) => file.read(buffer),
+        }
+    }
+}
+
+impl Seek for Contents {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        match &mut self.0 {
+            Form::Plain(file) => file.seek(to),
+            Form::Compressed(file) => file.seek(to),
+        }
+    }
 }
 
 /// Returns the segments in `dir`, oldest first. Files with other names, such as manual copies, are ignored.
 pub fn list_segments(dir: &Path) -> io::Result<Vec<Segment>> {
     let mut found = Vec::new();
-    for entry in ignore_missing(std::fs::read_dir(dir))?.into_iter().flatten() {
-        let path = entry?.path();
-        if let Some(first) = first_sequence(&path)
-            && let Some(metadata) = ignore_missing(path.metadata())?.filter(std::fs::Metadata::is_file)
-        {
-            let bytes = metadata.len();
-            found.push(Segment { path, first, bytes });
+    for name in list_names(dir)? {
+        let first = name.first;
+        for path in [name.plain.clone(), name.compressed()] {
+            if let Some(metadata) = ignore_missing(path.metadata())?.filter(Metadata::is_file) {
+                let bytes = metadata.len();
+                found.push(Segment { path, first, bytes });
+                break;
+            }
         }
     }
-    found.sort_by_key(|segment| segment.first);
     Ok(found)
 }
 
-fn first_sequence(file: &Path) -> Option<u64> {
-    let name = file.file_name()?.to_str()?;
-    name.strip_prefix("events-")?.strip_suffix(".jsonl")?.parse().ok()
+/// Like [`list_segments`], without a system call for each file.
+pub(super) fn list_names(dir: &Path) -> io::Result<Vec<SegmentName>> {
+    let mut found = BTreeSet::new();
+    // A pass can miss both forms of a segment that is compressed meanwhile. The next pass then finds the new one.
+    for _ in 0..2 {
+        for entry in ignore_missing(std::fs::read_dir(dir))?.into_iter().flatten() {
+            let entry = entry?;
+            if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                found.extend(SegmentName::parse(dir, &entry.file_name().to_string_lossy()));
+            }
+        }
+    }
+    Ok(found.into_iter().collect())
 }
 
 /// Returns `None` for a file that does not exist, because it may have expired a moment ago.
@@ -96,23 +248,33 @@ pub(super) fn move_all(from: &Path, to: &Path) -> io::Result<()> {
     sync_dir(from)
 }
 
-/// Truncates a partial last line left by a crash, syncs the rest, and returns the segments and the last record.
+/// Discards an interrupted compression, truncates a partial last line left by a crash, syncs the rest, and returns the
+/// segments and the last record.
 pub(super) fn recover(dir: &Path) -> io::Result<(Vec<Segment>, Option<Record>)> {
     let mut segments = list_segments(dir)?;
+
+    let plain = segments.iter().filter(|segment| !segment.is_compressed());
+    let leftovers = plain.map(|segment| segment.name().compressed());
+    for path in leftovers.chain([dir.join(TEMPORARY_NAME)]).filter(|path| path.exists()) {
+        std::fs::remove_file(path)?;
+    }
+
     for index in (0..segments.len()).rev() {
         let segment = &mut segments[index];
-        let Some(mut cursor) = Cursor::open(segment)? else {
+        let Some(mut cursor) = Cursor::open(&segment.name())? else {
             continue;
         };
         let last = cursor.seek_past(|_| true)?;
-        if cursor.offset < segment.bytes {
-            OpenOptions::new()
-                .write(true)
-                .open(&segment.path)?
-                .set_len(cursor.offset)?;
-            segment.bytes = cursor.offset;
+        if let Form::Plain(file) = &cursor.file.get_ref().0 {
+            if cursor.offset < segment.bytes {
+                OpenOptions::new()
+                    .write(true)
+                    .open(&segment.path)?
+                    .set_len(cursor.offset)?;
+                segment.bytes = cursor.offset;
+            }
+            file.sync_data()?;
         }
-        cursor.file.get_ref().sync_data()?;
         if last.is_some() {
             return Ok((segments, last));
         }
@@ -143,7 +305,7 @@ pub(super) struct OpenSegment {
 impl OpenSegment {
     /// Creates a segment and makes its name durable. An empty file that an earlier attempt has left is reused.
     pub(super) fn create(dir: &Path, first: u64, now: UnixMillis) -> io::Result<Self> {
-        let path = dir.join(format!("events-{first:020}.jsonl"));
+        let path = SegmentName::new(dir, first).plain;
         let file = OpenOptions::new().create(true).read(true).append(true).open(&path)?;
         sync_dir(dir)?;
         Ok(Self {
@@ -229,7 +391,7 @@ impl OpenSegment {
 /// A position at the start of a line of a segment.
 #[derive(Debug)]
 pub(super) struct Cursor {
-    file: BufReader<File>,
+    file: BufReader<Contents>,
     pub first: u64,
     offset: u64,
     line: Vec<u8>,
@@ -237,8 +399,8 @@ pub(super) struct Cursor {
 
 impl Cursor {
     /// Opens a segment at its start. Returns `None` if it has been deleted.
-    pub(super) fn open(segment: &Segment) -> io::Result<Option<Self>> {
-        Ok(ignore_missing(File::open(&segment.path))?.map(|file| Self {
+    pub(super) fn open(segment: &SegmentName) -> io::Result<Option<Self>> {
+        Ok(ignore_missing(segment.open())?.map(|file| Self {
             file: BufReader::with_capacity(BLOCK_BYTES as usize, file),
             first: segment.first,
             offset: 0,
@@ -276,7 +438,7 @@ impl Cursor {
     /// Moves past the leading records that satisfy `is_before`, by binary search, and returns the last of them.
     pub(super) fn seek_past(&mut self, is_before: impl Fn(&Record) -> bool) -> io::Result<Option<Record>> {
         let mut low = 0;
-        let mut high = self.file.get_ref().metadata()?.len();
+        let mut high = self.file.get_ref().length()?;
         let mut last = None;
 
         while low + BLOCK_BYTES < high {

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::journal::Shared;
-use crate::segments::{self, Cursor, OpenSegment, Segment, ignore_missing, list_segments};
+use crate::segments::{self, Contents, Cursor, OpenSegment, Segment, SegmentName, ignore_missing, list_segments};
 use crate::{Head, Journal, JournalError, JournalId, Record, limits};
 
 /// The extent of a journal on this node.
@@ -22,7 +22,7 @@ pub struct JournalExtent {
     pub first: u64,
     /// The last record that is on stable storage.
     pub head: Head,
-    /// The total size of the journal's files.
+    /// The total size of the journal's files on disk.
     pub bytes: u64,
 }
 
@@ -41,12 +41,16 @@ impl JournalExtent {
 #[derive(Debug, Default)]
 pub(super) struct Extents {
     pub journals: Mutex<BTreeMap<JournalId, JournalExtent>>,
+    /// The segment in which each journal has last advanced. Readers near the head need not list the others.
+    newest_segments: Mutex<BTreeMap<JournalId, u64>>,
     changed: watch::Sender<()>,
 }
 
 impl Extents {
     /// Makes `bytes` of synced records visible, which end with `head` and are in the segment `segment_first`.
     pub(super) fn advance(&self, id: &JournalId, segment_first: u64, head: Head, bytes: u64) {
+        self.newest_segments.lock().insert(id.clone(), segment_first);
+
         let mut journals = self.journals.lock();
         let extent = journals.entry(id.clone()).or_insert_with(|| JournalExtent {
             id: id.clone(),
@@ -162,7 +166,7 @@ impl JournalStore {
         sequences: impl IntoIterator<Item = u64>,
         mut visit: impl FnMut(Record),
     ) -> io::Result<()> {
-        let segments = self.segments(id)?;
+        let segments = self.names(id)?;
 
         // The cursor after the previous record, and that record's sequence number.
         let mut previous: Option<(Cursor, u64)> = None;
@@ -206,7 +210,7 @@ impl JournalStore {
     pub fn sequence_before(&self, id: &JournalId, time: UnixMillis) -> io::Result<u64> {
         let head = self.head(id).sequence;
         let is_before = |record: &Record| record.sequence() <= head && record.time().is_some_and(|at| at < time);
-        for segment in self.segments(id)?.iter().rev() {
+        for segment in self.names(id)?.iter().rev() {
             if let Some(mut cursor) = Cursor::open(segment)?
                 && cursor.next_record()?.is_some_and(|first| is_before(&first))
             {
@@ -219,6 +223,41 @@ impl JournalStore {
     /// Returns the files of a journal, oldest first.
     pub fn segments(&self, id: &JournalId) -> io::Result<Vec<Segment>> {
         list_segments(&self.dir(id))
+    }
+
+    fn names(&self, id: &JournalId) -> io::Result<Vec<SegmentName>> {
+        segments::list_names(&self.dir(id))
+    }
+
+    /// Opens the segment that has `first` in its name. Returns `None` if it does not exist.
+    pub fn open_segment(&self, id: &JournalId, first: u64) -> io::Result<Option<Contents>> {
+        if let Some(contents) = ignore_missing(SegmentName::new(&self.dir(id), first).open())? {
+            return Ok(Some(contents));
+        }
+
+        // The number in the name may lack its leading zeros.
+        let name = self.names(id)?.into_iter().find(|name| name.first == first);
+        name.map_or(Ok(None), |name| ignore_missing(name.open()))
+    }
+
+    /// Compresses the oldest closed segment of a journal that needs it, and returns whether there was one. Readers and
+    /// writers continue meanwhile, but calls of this method must not overlap. After a failure, the segment stays plain.
+    pub fn compress_next(&self, id: &JournalId) -> io::Result<bool> {
+        // A segment is closed and synced once a later one has a synced record.
+        let head = self.head(id).sequence;
+        let segments = self.segments(id)?;
+        let mut closed = segments.windows(2).filter(|pair| pair[1].first <= head);
+        let Some([segment, _]) = closed.find(|pair| pair[0].is_compressible()) else {
+            return Ok(false);
+        };
+
+        let update_extent = |bytes: u64| {
+            if let Some(extent) = self.extents.journals.lock().get_mut(id) {
+                extent.bytes = (extent.bytes + bytes).saturating_sub(segment.bytes);
+            }
+        };
+        let result = segment.compress(|| self.open_segments.lock(), update_extent);
+        Ok(ignore_missing(result)?.is_some())
     }
 
     /// Appends records to a replica and syncs them. A new replica may start with any record.
@@ -317,7 +356,7 @@ impl JournalStore {
             .windows(2)
             .take_while(|pair| pair[1].first <= keep_from)
         {
-            ignore_missing(std::fs::remove_file(&pair[0].path))?;
+            pair[0].remove()?;
             if let Some(extent) = self.extents.journals.lock().get_mut(id) {
                 extent.first = pair[1].first;
                 extent.bytes = extent.bytes.saturating_sub(pair[0].bytes);
@@ -334,6 +373,7 @@ impl JournalStore {
             ignore_missing(std::fs::remove_dir_all(self.dir(id)))?;
             open_segments.remove(id);
             self.extents.journals.lock().remove(id);
+            self.extents.newest_segments.lock().remove(id);
         }
         Ok(())
     }
@@ -442,6 +482,14 @@ impl Reader {
     }
 
     fn open_after(&self, after: u64) -> io::Result<Option<Cursor>> {
+        let newest = self.store.extents.newest_segments.lock().get(&self.id).copied();
+        if let Some(first) = newest
+            && first <= after + 1
+            && let Some(cursor) = self.open_at(&SegmentName::new(&self.store.dir(&self.id), first))?
+        {
+            return Ok(Some(cursor));
+        }
+
         self.open(|segments| {
             segments
                 .iter()
@@ -451,16 +499,23 @@ impl Reader {
     }
 
     /// Opens the segment that `choose` selects, or the next that still exists, after the records that were read.
-    fn open(&self, choose: impl FnOnce(&[Segment]) -> Option<usize>) -> io::Result<Option<Cursor>> {
-        let segments = self.store.segments(&self.id)?;
+    fn open(&self, choose: impl FnOnce(&[SegmentName]) -> Option<usize>) -> io::Result<Option<Cursor>> {
+        let segments = self.store.names(&self.id)?;
         for segment in segments.iter().skip(choose(&segments).unwrap_or(usize::MAX)) {
-            if let Some(mut cursor) = Cursor::open(segment)? {
-                if segment.first <= self.after {
-                    cursor.seek_past(|record| record.sequence() <= self.after)?;
-                }
+            if let Some(cursor) = self.open_at(segment)? {
                 return Ok(Some(cursor));
             }
         }
         Ok(None)
+    }
+
+    fn open_at(&self, segment: &SegmentName) -> io::Result<Option<Cursor>> {
+        let Some(mut cursor) = Cursor::open(segment)? else {
+            return Ok(None);
+        };
+        if segment.first <= self.after {
+            cursor.seek_past(|record| record.sequence() <= self.after)?;
+        }
+        Ok(Some(cursor))
     }
 }

@@ -96,6 +96,7 @@ impl Meter {
             admin_listen: self.config.admin_address,
             own_addresses: own_addresses(),
             disk,
+            audit_log: self.cx.replication.forecast(),
             links,
             storages,
             resolved,

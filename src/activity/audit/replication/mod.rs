@@ -22,6 +22,7 @@ use argosy_node::NodeHandle;
 use argosy_util::task::blocking;
 use parking_lot::Mutex;
 
+use crate::forecast::Forecast;
 use crate::inventory::{Extent, Inventory, WAIT_ROUTE};
 use crate::{CompletenessSource, MissingEvents};
 
@@ -40,6 +41,7 @@ pub struct Replication {
     pub(super) node: NodeHandle,
     pub(super) audit_dir: PathBuf,
     pub(super) early_expiries: Counter,
+    pub(super) forecast: Mutex<Option<Forecast>>,
     state: Mutex<State>,
 }
 
@@ -92,6 +94,7 @@ impl Replication {
                 "argosy_audit_early_expiries_total",
                 "Times that events were deleted for lack of space before they reached `audit.max_age`.",
             ),
+            forecast: Mutex::default(),
             state: Mutex::default(),
         });
         let scraped = replication.clone();
@@ -103,6 +106,11 @@ impl Replication {
     pub fn completeness(self: &Arc<Self>) -> CompletenessSource {
         let replication = self.clone();
         Arc::new(move || replication.missing_events())
+    }
+
+    /// Returns the latest estimate of the growth of the audit log, or `None` without a day of recent events.
+    pub fn forecast(&self) -> Option<Forecast> {
+        *self.forecast.lock()
     }
 
     /// Waits until the reachable members have all of this node's journal, for at most [`HANDOVER_TIMEOUT`].

@@ -1,9 +1,7 @@
 //! Responds to other nodes' requests for journals.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,17 +92,20 @@ impl Replication {
     fn inventory_with_files(&self) -> io::Result<Inventory> {
         let mut inventory = self.inventory();
         for (journal, copy) in &mut inventory.copies {
-            copy.files = self.store.segments(journal)?.iter().map(FileExtent::from).collect();
+            for segment in self.store.segments(journal)? {
+                copy.files.extend(FileExtent::of(&segment)?);
+            }
         }
         Ok(inventory)
     }
 
     fn read_file(&self, request: &ReadRequest) -> io::Result<Bytes> {
-        let segments = self.store.segments(&request.journal)?;
-        let segment = segments.iter().find(|segment| segment.first == request.file);
-        let segment = segment.ok_or_else(|| io::Error::other("a file has expired or was deleted in the meantime"))?;
+        let file = self.store.open_segment(&request.journal, request.file)?;
+        let mut file = file.ok_or_else(|| io::Error::other("a file has expired or was deleted in the meantime"))?;
+
         let mut bytes = vec![0; request.length.min(MAX_READ_BYTES) as usize];
-        File::open(&segment.path)?.read_exact_at(&mut bytes, request.offset)?;
+        file.seek(SeekFrom::Start(request.offset))?;
+        file.read_exact(&mut bytes)?;
         Ok(bytes.into())
     }
 }

@@ -73,6 +73,9 @@ pub struct CheckResult {
     pub description: String,
     /// The result.
     pub state: CheckState,
+    /// What it has measured, if that is of interest without a finding.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// Whether a check has passed.

@@ -367,6 +367,107 @@ fn reader_skips_damaged_lines_and_stops_at_synced_head() {
     );
 }
 
+/// Returns a store with a replica of 1,000 records on each of three days, and these records.
+fn large_replica(dir: &Path) -> (JournalStore, Vec<Record>) {
+    let id: JournalId = "n-0123456789ab".parse().unwrap();
+    let mut records = Vec::new();
+    for index in 0..3000 {
+        let time = UnixMillis(index / 1000 * 2 * DAY_MILLIS + index * 1000).to_rfc3339();
+        let body = format!(r#"{{"time":"{time}","text":"{}"}}"#, "a".repeat(200));
+        let head = records.last().map(Record::head).unwrap_or_default();
+        records.push(Record::chained(&id, head.sequence + 1, head, body.as_bytes()));
+    }
+
+    let store = JournalStore::open(&Journal::default(), dir).unwrap();
+    store.append_replica(&id, &records).unwrap();
+    (store, records)
+}
+
+#[test]
+fn compression_is_invisible_to_readers_and_survives_a_crash() {
+    let dir = TempDir::new().unwrap();
+    let (store, records) = large_replica(dir.path());
+    let id = records[0].journal();
+    let plain = store.segments(&id).unwrap();
+    let text = std::fs::read(&plain[0].path).unwrap();
+    let mut reader = store.reader(&id, 0);
+    assert_eq!(reader.read(10, usize::MAX).unwrap(), records[..10]);
+
+    // A crash has left both forms of one segment, and a temporary file.
+    assert!(store.compress_next(&id).unwrap());
+    std::fs::write(&plain[0].path, &text).unwrap();
+    std::fs::write(plain[0].path.with_file_name("compressing.tmp"), "a").unwrap();
+    assert_eq!(store.segments(&id).unwrap(), plain);
+    let store = JournalStore::open(&Journal::default(), dir.path()).unwrap();
+    let files = || std::fs::read_dir(dir.path().join(id.as_str())).unwrap().count();
+    assert_eq!(files(), 3);
+
+    for expected in [true, true, false] {
+        assert_eq!(store.compress_next(&id).unwrap(), expected);
+    }
+    let segments = store.segments(&id).unwrap();
+    assert!(segments[0].bytes < plain[0].bytes / 4 && segments[2] == plain[2]);
+    assert_eq!(
+        store.extent(&id).unwrap().bytes,
+        segments.iter().map(|segment| segment.bytes).sum::<u64>()
+    );
+
+    let zcat = std::process::Command::new("zcat")
+        .arg(&segments[0].path)
+        .output()
+        .unwrap();
+    assert!(zcat.status.success() && zcat.stdout == text);
+    assert!(plain[0].read().unwrap() == text);
+    assert!(reader.read(3000, usize::MAX).unwrap() == records[10..]);
+    for after in [0, 500, 999, 1000, 1999] {
+        let found = store.reader(&id, after as u64).read(200, usize::MAX).unwrap();
+        assert!(found == records[after..after + 200], "{after}");
+    }
+
+    let wanted = [1, 700, 1000, 1001, 2500];
+    let mut found = Vec::new();
+    store.look_up(&id, wanted, |record| found.push(record)).unwrap();
+    assert_eq!(sequences(&found), wanted);
+    assert_eq!(store.sequence_before(&id, UnixMillis(250_000)).unwrap(), 250);
+
+    store.expire(&id, 1000).unwrap();
+    assert_eq!(files(), 2);
+}
+
+#[test]
+fn damage_to_a_compressed_file_is_skipped_and_fails_verification() {
+    type Damage = fn(&mut Vec<u8>);
+    // Each with the least number of records that remain readable.
+    let cases: [(Damage, usize); 4] = [
+        (|file| file[20_000] ^= 1, 2900),
+        (|file| file.truncate(file.len() - 1), 2900),
+        (|file| file.extend_from_within(..), 2900),
+        (|file| file[0] = 0, 2000),
+    ];
+    for (damage, readable) in cases {
+        let dir = TempDir::new().unwrap();
+        let (store, records) = large_replica(dir.path());
+        let id = records[0].journal();
+        let folders = [dir.path().join(id.as_str())];
+        let findings = || {
+            crate::verify::files::verify_folders(&folders, None)
+                .unwrap()
+                .finding_count()
+        };
+        while store.compress_next(&id).unwrap() {}
+        assert_eq!(findings(), 0);
+
+        let path = store.segments(&id).unwrap().remove(1).path;
+        let mut file = std::fs::read(&path).unwrap();
+        damage(&mut file);
+        std::fs::write(path, file).unwrap();
+
+        let found = store.reader(&id, 0).read(3000, usize::MAX).unwrap();
+        assert!((readable..3000).contains(&found.len()), "{}", found.len());
+        assert!(findings() > 0);
+    }
+}
+
 #[test]
 fn replica_accepts_only_its_chain_and_recovers_from_torn_line() {
     let source = TempDir::new().unwrap();

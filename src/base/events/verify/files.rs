@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{JournalCopy, Report};
 use crate::limits::MAX_LINE_BYTES;
+use crate::segments::ignore_missing;
 use crate::{Head, JournalId, Record, Segment, list_segments};
 
 /// Name of the manifest in an export, and in the folder `audit` of a data directory.
@@ -52,16 +53,20 @@ pub struct ManifestEntry {
 pub struct FileExtent {
     /// The sequence number in its name.
     pub first: u64,
-    /// Its length.
+    /// Its length without compression.
     pub bytes: u64,
 }
 
-impl From<&Segment> for FileExtent {
-    fn from(segment: &Segment) -> Self {
-        Self {
+impl FileExtent {
+    /// Measures a segment. Returns `None` if it has been deleted. Blocks.
+    pub fn of(segment: &Segment) -> io::Result<Option<Self>> {
+        let Some(contents) = ignore_missing(segment.open())? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
             first: segment.first,
-            bytes: segment.bytes,
-        }
+            bytes: contents.length()?,
+        }))
     }
 }
 
@@ -179,7 +184,7 @@ pub fn verify_folders(folders: &[PathBuf], only: Option<&JournalId>) -> Result<R
 }
 
 fn open(segments: Vec<Segment>) -> impl Read {
-    ChunkReader::new(segments.into_iter().map(|segment| File::open(segment.path)))
+    ChunkReader::new(segments.into_iter().map(|segment| segment.open()))
 }
 
 fn read_manifest(path: &Path) -> Result<Option<Manifest>, FolderError> {

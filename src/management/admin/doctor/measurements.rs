@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use argosy_audit::forecast::Forecast;
 use argosy_model::catalog::{PassiveAddress, Service, ServiceKind, Storage};
 use argosy_model::ids::Name;
 use argosy_node::peers::PeerRoute;
@@ -31,6 +32,8 @@ pub struct Measurements {
     pub own_addresses: Vec<IpAddr>,
     /// The disk of its data directory.
     pub disk: Disk,
+    /// The growth of its audit log, once that has a day of events.
+    pub audit_log: Option<Forecast>,
     /// The other members that it has reached, by name.
     pub links: BTreeMap<String, Link>,
     /// The storages that are healthy on the node, and [measured](is_measured).

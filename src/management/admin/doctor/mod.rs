@@ -74,6 +74,7 @@ const CHECKS: &[Check] = &[
     check("versions", nodes::versions, "All nodes and gateways run the same version"),
     check("disk-space", nodes::disk_space, "The data directories have free space"),
     check("disk-sync", nodes::disk_sync, "The data directories are on fast local disks"),
+    check("audit-log", nodes::audit_log, "The audit log has room for the events of its whole retention period"),
     check("storages", storages::storages, "Every storage is durable, and works on every node"),
     check("storage-space", storages::space, "The storages have a reserve, and free space beyond it"),
     check("storage-latency", storages::latency, "The storages respond quickly"),
@@ -96,6 +97,8 @@ struct Findings {
     list: Vec<DoctorFinding>,
     /// Whether something could not be examined.
     is_incomplete: bool,
+    /// A measurement that is of interest even if the check passes.
+    note: Option<String>,
 }
 
 /// The finding that was added last, so that a check can say where it is fixed.
@@ -191,6 +194,7 @@ pub(crate) fn examine(facts: &Facts) -> DoctorReport {
             list: Vec::new(),
             // A node that has just joined does not know the cluster yet.
             is_incomplete: facts.status.nodes.is_empty(),
+            note: None,
         };
         (check.run)(facts, &mut found);
         found.shorten();
@@ -198,6 +202,7 @@ pub(crate) fn examine(facts: &Facts) -> DoctorReport {
             name: check.name.to_owned(),
             description: check.description.to_owned(),
             state: found.state(),
+            note: found.note,
         });
         findings.extend(found.list);
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use argosy_api::status::GatewayState;
+use argosy_audit::forecast::Forecast;
 use argosy_model::catalog::Kind;
 use argosy_model::health::DiskSpace;
 use argosy_util::text::{format_size, plural};
@@ -196,6 +197,48 @@ pub(super) fn disk_space(facts: &Facts, found: &mut Findings) {
             found.warn(Some(name), &summary, fix).about_setting("audit.max_size");
         }
     }
+}
+
+/// Compares `audit.max_age` with the history that fits on the node that has the least room.
+pub(super) fn audit_log(facts: &Facts, found: &mut Findings) {
+    let settings = facts.view.audit_settings();
+    let max_size = settings.max_size.0;
+    let days_of = |forecast: &Forecast| max_size.min(forecast.disk_limit) / forecast.daily_bytes.max(1);
+
+    let measured = facts.measured(found).iter();
+    let forecasts = measured.filter_map(|(name, measured)| Some((name.as_str(), measured.audit_log?)));
+    let Some((name, forecast)) = forecasts.min_by_key(|(_, forecast)| days_of(forecast)) else {
+        found.note = Some("a forecast needs a day of events".to_owned());
+        return;
+    };
+
+    let days = days_of(&forecast);
+    let outlook = format!(
+        "at the present rate of {} a day, the audit log holds {}",
+        format_size(forecast.daily_bytes),
+        plural(days, "day")
+    );
+    let wanted_days = settings.max_age.0.as_secs() / (24 * 3600);
+    if days >= wanted_days {
+        found.note = Some(outlook);
+        return;
+    }
+
+    let summary = format!("{outlook}, but `audit.max_age` is {}", plural(wanted_days, "day"));
+    let needed = forecast.daily_bytes.saturating_mul(wanted_days);
+    let gibibytes = needed.div_ceil(1 << 30);
+    let mut steps = Vec::new();
+    if forecast.disk_limit < needed {
+        steps.push(format!(
+            "make room for {gibibytes} GiB on the disk of the data directory"
+        ));
+    }
+    if max_size < needed {
+        steps.push(format!("run `argosy settings set --audit-max-size {gibibytes}GiB`"));
+    }
+
+    let fix = format!("{}, or lower `audit.max_age`", steps.join(" and "));
+    found.warn(Some(name), &summary, &fix).about_setting("audit.max_size");
 }
 
 pub(super) fn disk_sync(facts: &Facts, found: &mut Findings) {

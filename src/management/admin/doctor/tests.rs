@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use argosy_api::doctor::DoctorSeverity::{Error, Warning};
 use argosy_api::status::StorageStatus;
+use argosy_audit::forecast::Forecast;
 use argosy_model::catalog::tables::storage_files::{FileBackup, StorageFiles};
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{
@@ -40,6 +41,13 @@ fn changed<T: DeserializeOwned>(mut base: Value, changes: Value) -> T {
     decode(base)
 }
 
+fn forecast(daily_mib: u64, disk_gib: u64) -> Forecast {
+    Forecast {
+        daily_bytes: daily_mib << 20,
+        disk_limit: disk_gib << 30,
+    }
+}
+
 fn measurements(node: &str) -> Measurements {
     let link = Link {
         round_trip: FAST,
@@ -61,6 +69,7 @@ fn measurements(node: &str) -> Measurements {
             time: FAST,
             is_local: true,
         },
+        audit_log: Some(forecast(10, 50)),
         links,
         storages: BTreeMap::from([(name("files"), sample)]),
         resolved: decode(json!({ "ftp.example.org": "10.0.0.10" })),
@@ -290,6 +299,8 @@ const FAULTS: &[(&str, DoctorSeverity, Change)] = &[
     ("disk-sync", Error, |f| f.node().disk = Disk::Failed("timed out".to_owned())),
     ("disk-sync", Warning, |f| f.node().disk = Disk::Synced { time: SLOW, is_local: true }),
     ("disk-sync", Warning, |f| f.node().disk = Disk::Synced { time: FAST, is_local: false }),
+    ("audit-log", Warning, |f| f.node().audit_log = Some(forecast(150, 500))),
+    ("audit-log", Warning, |f| f.node().audit_log = Some(forecast(10, 2))),
     ("storages", Error, |f| f.probe().state = "full".to_owned()),
     ("storages", Error, |f| f.failure("storage/files")),
     ("storages", Error, |f| { f.probe().state = "not-shared".to_owned(); f.failure("storage/files"); }),
@@ -405,6 +416,7 @@ fn healthy_clusters_pass_every_check() {
     let variants: &[Change] = &[
         |_| {},
         Facts::garage,
+        |f| f.measurements.values_mut().for_each(|node| node.audit_log = None),
         |f| f.announce("203.0.113.1"),
         |f| f.finding("urgent", "transfer/erp"),
         |f| f.service(json!({ "type": "http", "enabled": false })),
@@ -431,7 +443,8 @@ fn healthy_clusters_pass_every_check() {
 
 #[test]
 fn check_that_could_not_run_has_not_passed() {
-    let of_nodes = "sites network clocks versions disk-space disk-sync storages storage-latency ports passive-addresses mail status";
+    let of_nodes = "sites network clocks versions disk-space disk-sync audit-log storages storage-latency ports \
+                    passive-addresses mail status";
     let cases: &[(&str, Change)] = &[
         (of_nodes, Facts::stop_node),
         ("disk-space", |f| f.report().resources.disk.total = 0),

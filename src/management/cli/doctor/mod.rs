@@ -67,6 +67,12 @@ fn describe(report: &DoctorReport) -> String {
         lines.push(format!("  fix: {}\n", one_line(&finding.fix)));
     }
 
+    for check in &report.checks {
+        if let Some(note) = &check.note {
+            lines.push(format!("note [{}] {}\n", check.name, one_line(note)));
+        }
+    }
+
     for state in [
         CheckState::Passed,
         CheckState::Skipped,
@@ -110,14 +116,14 @@ mod tests {
             "findings": [{ "check": "sites", "severity": "warning", "node": "n1", "summary": "s", "fix": "f" }],
             "checks": [
                 { "name": "sites", "description": "", "state": "failed" },
-                { "name": "mail", "description": "", "state": "incomplete" },
+                { "name": "mail", "description": "", "state": "incomplete", "note": "n" },
             ],
         });
         let value: DoctorReport = serde_json::from_value(json.clone()).unwrap();
         let mut report = Reply { value, json };
         assert_eq!(
             describe(&report),
-            "warning [sites] n1: s\n  fix: f\n\nIncomplete: mail\nFailed: sites"
+            "warning [sites] n1: s\n  fix: f\n\nnote [mail] n\n\nIncomplete: mail\nFailed: sites"
         );
         assert!(skip(&mut report, "site").is_err());
         for (exit, check) in [(Exit::Degraded, "sites"), (Exit::Partial, "mail")] {
