@@ -155,7 +155,7 @@ groups:
   - name: argosy-storage
     rules:
       - alert: ArgosyStorageFailed
-        expr: argosy_storage_probe_failed{cause!="full"} == 1 unless ignoring (cause) argosy_storage_partner == 1
+        expr: argosy_storage_probe_failed{cause!="full", storage!="/other"} == 1 unless ignoring (cause) argosy_storage_partner == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -171,7 +171,7 @@ groups:
           runbook: docs/operations/runbooks.md#argosypartnerunavailable
 
       - alert: ArgosyStorageFull
-        expr: max without (instance, cause) (argosy_storage_probe_failed{cause="full"} unless ignoring (cause) argosy_storage_partner == 1) == 1
+        expr: max without (instance, cause) (argosy_storage_probe_failed{cause="full", storage!="/other"} unless ignoring (cause) argosy_storage_partner == 1) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -179,7 +179,9 @@ groups:
           runbook: docs/operations/runbooks.md#argosystoragefull
 
       - alert: ArgosyStorageUnhealthy
-        expr: argosy_storage_unhealthy == 1 unless ignoring (cause) argosy_storage_probe_failed == 1
+        expr: >-
+          argosy_storage_unhealthy{storage!="/other"} == 1 unless ignoring (cause) argosy_storage_probe_failed == 1
+          unless ignoring (storage, cause) argosy_storage_probe_failed{storage="/other"} > 0
         for: 15m
         labels: {severity: warning}
         annotations:

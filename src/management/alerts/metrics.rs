@@ -6,9 +6,6 @@ use argosy_events::metrics::Samples;
 use argosy_model::catalog::View;
 use argosy_model::catalog::tables::alerts::AlertState;
 
-/// Maximum number of series that have the label `partner`. The most urgent causes get them.
-const MAX_PARTNER_SERIES: usize = 500;
-
 /// Reports the number of alerts. They are replicated, so every node reports the same values.
 pub fn report_metrics(samples: &mut Samples, view: &View) {
     let mut by_state = BTreeMap::<_, u32>::new();
@@ -33,11 +30,11 @@ pub fn report_metrics(samples: &mut Samples, view: &View) {
         );
     }
 
-    for ((cause, partner), count) in by_partner.into_iter().take(MAX_PARTNER_SERIES) {
+    for ((cause, partner), count) in by_partner {
         let cause = cause.to_string();
         samples.gauge(
             "argosy_partner_alerts",
-            "Open alerts of a partner. There are at most 500 series, for the most urgent causes.",
+            "Open alerts of a partner.",
             &[("cause", cause.as_str()), ("partner", partner.as_str())],
             count,
         );

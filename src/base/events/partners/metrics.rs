@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use argosy_model::catalog::{ObjectId, View};
+use argosy_model::catalog::{ObjectId, ObjectMap, Partner, View};
 use argosy_model::ids::Name;
 use parking_lot::Mutex;
 
 use super::PartnerRole;
-use crate::metrics::Samples;
+use crate::metrics::{OVERFLOW_LABEL, Samples};
 use crate::{Attribution, Event, EventOutcome, FileVerb};
 
 /// Maximum number of partners that have their own series. The oldest partners get them.
 const MAX_PARTNER_LABELS: usize = 500;
 /// Maximum number of those that belong to one tenant.
 pub(super) const MAX_PARTNER_LABELS_PER_TENANT: usize = 100;
-/// The label of all further partners. No name contains a slash.
-const OVERFLOW_LABEL: &str = "/other";
 
 /// What an event counts as. Sizes are in bytes.
 #[derive(Clone, Copy)]
@@ -98,8 +96,10 @@ impl Totals {
 
 #[derive(Debug, Clone, Default)]
 struct Series {
-    /// The revision of the view from which `labeled` was chosen.
+    /// The revision of the latest view.
     revision: Option<u64>,
+    /// The partners from which `labeled` was chosen.
+    partners: ObjectMap<Partner>,
     labeled: BTreeMap<ObjectId, (Name, Totals)>,
     overflow: Option<Totals>,
 }
@@ -111,6 +111,12 @@ impl Series {
             return;
         }
         self.revision = Some(view.revision);
+
+        if self.partners.ptr_eq(&view.partners) {
+            return;
+        }
+        self.partners = view.partners.clone();
+
         let previous = std::mem::take(&mut self.labeled);
         let mut partners = Vec::from_iter(view.partners.values());
         partners.sort_unstable_by_key(|partner| partner.id);

@@ -7,21 +7,33 @@
 //!   from a client.
 //! - [`Metrics::on_scrape`] reads current state at each scrape. Its series disappear with the objects they describe.
 //!
-//! An invalid or duplicate definition is logged and not exported; it does not stop the node.
+//! An invalid or duplicate definition is logged and not exported; it does not stop the node. [`Metrics::render`]
+//! bounds the number of series.
+
+mod limit;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
-use prometheus::proto::MetricFamily;
+use prometheus::proto::{self, LabelPair, Metric, MetricFamily, MetricType};
 use prometheus::{HistogramOpts, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
 
+use self::limit::SeriesLimit;
+
+/// The label of all objects that have no series of their own. No name starts with a slash.
+pub(crate) const OVERFLOW_LABEL: &str = "/other";
 /// Upper bounds of the histogram buckets, in seconds.
 const BUCKETS: [f64; 11] = [0.000_1, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0, 60.0, 600.0];
 
 /// A registry of metrics. Clones share the same registry.
 #[derive(Debug, Clone, Default)]
-pub struct Metrics(Registry);
+pub struct Metrics {
+    registry: Registry,
+    limit: Arc<Mutex<SeriesLimit>>,
+}
 
 impl Metrics {
     /// Registers a counter without labels.
@@ -45,19 +57,24 @@ impl Metrics {
     /// `source` is a unique identifier such as `raft`; it is not exported.
     pub fn on_scrape(&self, source: &str, read: impl Fn(&mut Samples) + Send + Sync + 'static) {
         let desc = Desc::new(source.to_owned(), source.to_owned(), Vec::new(), HashMap::new());
-        let registered = desc.and_then(|desc| self.0.register(Box::new(ScrapeCollector { desc, read })));
+        let registered = desc.and_then(|desc| self.registry.register(Box::new(ScrapeCollector { desc, read })));
         log_invalid(source, registered);
     }
 
-    /// Returns all metrics in the Prometheus text format.
+    /// Returns the metrics in the Prometheus text format, with fewer than 10,000 series.
     pub fn render(&self) -> String {
-        let text = TextEncoder::new().encode_to_string(&self.0.gather());
+        // Locked first, so that the limit sees the values of counters in order.
+        let mut limit = self.limit.lock();
+        let mut families = self.registry.gather();
+        limit.apply(&mut families);
+
+        let text = TextEncoder::new().encode_to_string(&families);
         text.inspect_err(|error| tracing::error!(%error, "failed to encode the metrics"))
             .unwrap_or_default()
     }
 
     fn register<C: Collector + Clone + 'static>(&self, name: &str, metric: prometheus::Result<C>) -> Option<C> {
-        let registered = metric.and_then(|metric| self.0.register(Box::new(metric.clone())).map(|()| metric));
+        let registered = metric.and_then(|metric| self.registry.register(Box::new(metric.clone())).map(|()| metric));
         log_invalid(name, registered)
     }
 }
@@ -126,7 +143,7 @@ impl<const N: usize> HistogramVec<N> {
 /// Reads every series of a metric. Label values are leaked so that tests can compare them with literals.
 fn series<const N: usize, T>(
     collector: Option<&impl Collector>,
-    value: impl Fn(&prometheus::proto::Metric) -> T,
+    value: impl Fn(&Metric) -> T,
 ) -> std::collections::BTreeMap<[&'static str; N], T> {
     let families = collector.map(Collector::collect).unwrap_or_default();
     let metrics = families.iter().flat_map(MetricFamily::get_metric);
@@ -145,24 +162,57 @@ pub struct Samples(Vec<MetricFamily>);
 impl Samples {
     /// Reports the current value of a gauge.
     pub fn gauge(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: impl Into<f64>) {
-        if let Some(gauge) = log_invalid(name, prometheus::Gauge::with_opts(options(name, help, labels))) {
-            gauge.set(value.into());
-            self.0.extend(gauge.collect());
-        }
+        self.add(MetricType::GAUGE, name, help, labels, value.into());
     }
 
     /// Reports the total of a counter that is maintained elsewhere.
     pub fn counter(&mut self, name: &str, help: &str, labels: &[(&str, &str)], total: f64) {
-        if let Some(counter) = log_invalid(name, prometheus::Counter::with_opts(options(name, help, labels))) {
-            counter.inc_by(total);
-            self.0.extend(counter.collect());
+        self.add(MetricType::COUNTER, name, help, labels, total);
+    }
+
+    /// Adds a series. Only the first one of a metric is validated, because a scrape can have very many.
+    fn add(&mut self, kind: MetricType, name: &str, help: &str, labels: &[(&str, &str)], value: f64) {
+        let mut pairs = Vec::from_iter(labels.iter().map(|(name, value)| label_pair(name, value)));
+        pairs.sort_by(|left, right| left.name().cmp(right.name()));
+        let mut series = Metric::from_label(pairs);
+        set_value(&mut series, kind, value);
+
+        if let Some(family) = self.0.iter_mut().rfind(|family| family.name() == name) {
+            family.mut_metric().push(series);
+            return;
+        }
+
+        let label_names = labels.iter().map(|(name, _)| (*name).to_owned()).collect();
+        let definition = Desc::new(name.to_owned(), help.to_owned(), label_names, HashMap::new());
+        if log_invalid(name, definition).is_some() {
+            let mut family = MetricFamily::default();
+            family.set_name(name.to_owned());
+            family.set_help(help.to_owned());
+            family.set_field_type(kind);
+            family.set_metric(vec![series]);
+            self.0.push(family);
         }
     }
 }
 
-fn options(name: &str, help: &str, labels: &[(&str, &str)]) -> Opts {
-    let with_label = |options: Opts, &(label, value): &(&str, &str)| options.const_label(label, value);
-    labels.iter().fold(Opts::new(name, help), with_label)
+fn label_pair(name: &str, value: &str) -> LabelPair {
+    let mut pair = LabelPair::default();
+    pair.set_name(name.to_owned());
+    pair.set_value(value.to_owned());
+    pair
+}
+
+/// Sets the value of a counter or of a gauge.
+fn set_value(series: &mut Metric, kind: MetricType, value: f64) {
+    if kind == MetricType::COUNTER {
+        let mut counter = proto::Counter::default();
+        counter.set_value(value);
+        series.set_counter(counter);
+    } else {
+        let mut gauge = proto::Gauge::default();
+        gauge.set_value(value);
+        series.set_gauge(gauge);
+    }
 }
 
 struct ScrapeCollector<F> {
@@ -184,10 +234,6 @@ impl<F: Fn(&mut Samples) + Send + Sync> Collector for ScrapeCollector<F> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use parking_lot::Mutex;
-
     use super::*;
 
     #[test]
