@@ -1,5 +1,6 @@
 //! Re-encrypts secrets with the newest data key. A node that has been removed may still know the older keys.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::NodeError;
@@ -39,14 +40,24 @@ pub fn objects_with_secrets(view: &View) -> Vec<Object<Spec>> {
 /// Returns every object that has a secret which is not sealed with the data key `newest`.
 pub fn stale_objects(view: &View, newest: u32) -> Vec<Object<Spec>> {
     let mut objects = objects_with_secrets(view);
-    objects.retain(|object| {
-        object
-            .spec
-            .secrets()
-            .iter()
-            .any(|(_, secret)| !secret.is_sealed_with(newest))
-    });
+    objects.retain(|object| is_stale(object, newest));
     objects
+}
+
+/// Like [`stale_objects`], given an earlier view that had none.
+fn stale_objects_since(checked: &View, view: &View, newest: u32) -> Vec<Object<Spec>> {
+    let mut objects = Vec::new();
+    for kind in Kind::ALL {
+        let changed = checked.changed(view, kind).into_iter();
+        let changed = changed.filter_map(|(name, _)| view.objects(kind).object(name.as_str()));
+        objects.extend(changed.filter(|object| is_stale(object, newest)));
+    }
+    objects
+}
+
+fn is_stale(object: &Object<Spec>, newest: u32) -> bool {
+    let secrets = object.spec.secrets();
+    secrets.iter().any(|(_, secret)| !secret.is_sealed_with(newest))
 }
 
 /// Returns a transaction that replaces `object` with a resealed copy, unless it has been changed in the meantime.
@@ -65,8 +76,8 @@ pub async fn transaction(node: &NodeHandle, object: &Object<Spec>) -> Result<Tra
 
 /// Checks for secrets to reseal every [`RESEAL_INTERVAL`] while this node is the leader, until `stop` is set.
 pub async fn run(node: NodeHandle, mut stop: StopSignal) {
-    // The data key and revision at which nothing was left to reseal.
-    let mut checked = None;
+    // The data key and the view with which nothing was left to reseal.
+    let mut checked: Option<(u32, Arc<View>)> = None;
     while next_round(&mut stop, RESEAL_INTERVAL).await {
         if !node.is_leader() {
             continue;
@@ -74,12 +85,14 @@ pub async fn run(node: NodeHandle, mut stop: StopSignal) {
 
         let newest = node.data_key_id();
         let view = node.view();
-        if checked == Some((newest, view.revision)) {
-            continue;
-        }
+        let current = Some((newest, view.clone()));
+        let earlier = checked.take();
+        let search = move || match earlier {
+            Some((key, earlier)) if key == newest => stale_objects_since(&earlier, &view, newest),
+            _ => stale_objects(&view, newest),
+        };
 
-        let current = Some((newest, view.revision));
-        let Ok(stale) = blocking(move || stale_objects(&view, newest)).await else {
+        let Ok(stale) = blocking(search).await else {
             continue;
         };
         checked = if stale.is_empty() { current } else { None };

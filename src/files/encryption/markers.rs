@@ -36,7 +36,7 @@ pub(crate) fn marked_key<'a>(view: &'a View, storage: &Object<Storage>) -> Optio
 /// Returns whether the storage `name` needs a marker at its present location, and has none yet.
 pub(crate) fn awaits_first_marker(view: &View, name: &Name) -> bool {
     let storage = view.storages.get(name);
-    storage.is_some_and(|storage| needs_markers(view, storage) && marked_key(view, storage).is_none())
+    storage.is_some_and(|storage| needs_markers(storage) && marked_key(view, storage).is_none())
 }
 
 /// Writes the missing markers indefinitely. Every node does, because not every node may have the storage.
@@ -56,7 +56,7 @@ pub(crate) async fn write_next_markers(
     let view = node.view();
 
     let mut attempts = Vec::new();
-    for storage in view.storages.values().filter(|storage| needs_markers(&view, storage)) {
+    for storage in view.storages.values().filter(|storage| needs_markers(storage)) {
         let location = storage.spec.location().to_string();
         let keys = view.keys_of(&storage.name).into_iter();
         let mut unmarked = keys.filter(|key| key.spec.location == location && !key.spec.is_marked());
@@ -80,8 +80,8 @@ pub(crate) async fn write_next_markers(
     is_written
 }
 
-fn needs_markers(view: &View, storage: &Object<Storage>) -> bool {
-    view.is_encrypted(&storage.name) && !storage.spec.read_only && !storage.spec.is_remote()
+fn needs_markers(storage: &Object<Storage>) -> bool {
+    storage.spec.encryption.enabled && !storage.spec.read_only && !storage.spec.is_remote()
 }
 
 /// Returns whether this node has found that it sees the same storage as the others.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::client::{Client, Connector, Observer, RemoteError};
@@ -33,6 +33,8 @@ pub struct Pool {
     permits: Arc<Semaphore>,
     /// Held while connecting to a server that is not known to work, so that all callers share one failure.
     first_login: tokio::sync::Mutex<()>,
+    /// Notified after each attempt to connect.
+    attempted: Notify,
     state: Mutex<State>,
 }
 
@@ -65,6 +67,7 @@ impl Pool {
             max_wait,
             permits: Arc::new(Semaphore::new(max_connections)),
             first_login: tokio::sync::Mutex::default(),
+            attempted: Notify::new(),
             state: Mutex::default(),
         })
     }
@@ -125,6 +128,17 @@ impl Pool {
         self.state.lock().is_working
     }
 
+    /// Waits until [`Self::is_working`] differs from `was_working`. Cancel safe.
+    pub async fn wait_for_change(&self, was_working: bool) {
+        loop {
+            let attempted = self.attempted.notified();
+            if self.is_working() != was_working {
+                return;
+            }
+            attempted.await;
+        }
+    }
+
     /// Ends the pause after a failure to connect. That after a refused login is the connector's.
     pub fn end_backoff(&self) {
         self.state.lock().failure = None;
@@ -178,6 +192,7 @@ impl Pool {
         state.is_working = result.is_ok();
         let failure = result.as_ref().err().cloned();
         state.failure = failure.map(|error| (error, Instant::now() + RECONNECT_DELAY));
+        self.attempted.notify_waiters();
 
         result.map(Arc::from)
     }

@@ -16,6 +16,8 @@ use crate::pool::Pool;
 
 /// Interval between checks of a healthy server whose storage is not required.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// That interval is at least this for each storage, which bounds the rate at which a node logs in to idle servers.
+const CHECK_INTERVAL_PER_STORAGE: Duration = Duration::from_secs(2);
 /// Interval between checks after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a probe waits for a check, which then continues in the background. Below the limit of the probe's caller.
@@ -131,6 +133,24 @@ impl ProbeTarget for Probe {
         })
     }
 
+    fn wait_while_idle(&self, storages: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.is_required {
+                return;
+            }
+
+            // A check may have continued in the background.
+            drop(self.running.lock().await);
+            let was_working = match &*self.last.lock() {
+                Some(last) if last.result.is_ok() && !last.is_doubted => last.was_working,
+                _ => return,
+            };
+
+            let interval = CHECK_INTERVAL.max(CHECK_INTERVAL_PER_STORAGE * storages as u32);
+            let _ = tokio::time::timeout(interval, self.pool.wait_for_change(was_working)).await;
+        })
+    }
+
     fn end_backoff(&self) {
         self.pool.end_backoff();
         self.last.lock().take_if(|last| last.result.is_err());
@@ -172,6 +192,8 @@ fn no_markers<T: 'static>() -> BoxFuture<'static, Result<T, ProbeError>> {
 mod tests {
     use std::sync::atomic::Ordering::SeqCst;
 
+    use futures_util::FutureExt;
+
     use super::*;
     use crate::pool::tests::{let_pass, pool};
 
@@ -196,6 +218,22 @@ mod tests {
         drop(pool.get().await.unwrap());
         assert_eq!(probe.check().await, Ok(()));
         assert_eq!(server.logins.load(SeqCst), 3);
+    }
+
+    #[tokio::test]
+    async fn probe_of_an_idle_server_waits_until_a_client_fails_to_connect() {
+        let (server, pool) = pool(1, Duration::from_secs(60));
+        let probe = Probe::new(pool.clone(), None, false);
+        assert_eq!(probe.check().await, Ok(()));
+
+        let mut idle = probe.wait_while_idle(1);
+        assert_eq!((&mut idle).now_or_never(), None);
+
+        server.dead_logins.store(1, SeqCst);
+        server.refuses.store(true, SeqCst);
+        let_pass(&pool, Duration::from_secs(1));
+        assert!(pool.get().await.is_err());
+        assert_eq!(idle.now_or_never(), Some(()));
     }
 
     #[tokio::test]

@@ -91,6 +91,12 @@ pub trait ProbeTarget: Send + Sync {
         Box::pin(async {})
     }
 
+    /// After a success, waits for as long as a check would only repeat it. The more `storages` there are, the less often
+    /// an idle server is contacted. Cancel safe.
+    fn wait_while_idle(&self, _storages: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Forgets a failure to connect, so that the next check or operation contacts the server.
     fn end_backoff(&self) {}
 

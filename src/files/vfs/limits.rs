@@ -67,6 +67,8 @@ pub const MAX_STAGED_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 pub const STORAGE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between probes of a storage that has failed.
 pub const STORAGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// During a long outage of a partner's server, that interval grows to this for each storage, because all can fail at once.
+pub const SERVER_RETRY_INTERVAL_PER_STORAGE: Duration = Duration::from_millis(50);
 /// Time after which a storage that has not responded to a probe is unreachable.
 pub const STORAGE_ACCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for asking another node about a storage.

@@ -245,17 +245,30 @@ pub fn of_cluster(view: &View) -> Vec<Credential> {
 /// Returns the keys and certificates for connections to other servers.
 pub fn outbound(view: &View) -> Vec<Credential> {
     let mut all = Vec::new();
+    for kind in outbound_kinds() {
+        for name in view.objects(kind).names(None) {
+            all.extend(outbound_of(view, kind, name));
+        }
+    }
+    all
+}
+
+/// Returns the kinds that can have [`outbound`] credentials.
+pub(crate) fn outbound_kinds() -> impl Iterator<Item = Kind> {
     // The `public_key` of a host key or an OpenPGP key is listed under its own kind.
-    for kind in Kind::ALL.into_iter().filter(|kind| {
+    Kind::ALL.into_iter().filter(|kind| {
         !matches!(
             kind,
             Kind::Account | Kind::Totp | Kind::Ban | Kind::HostKey | Kind::PgpKey
         )
-    }) {
-        let objects = view.objects(kind);
-        for object in objects.names(None).filter_map(|name| objects.object(name)) {
-            add_outbound(&mut all, &Owner(kind, &object.name), &object.spec.to_value());
-        }
+    })
+}
+
+/// Returns the [`outbound`] credentials of one object.
+pub(crate) fn outbound_of(view: &View, kind: Kind, name: &str) -> Vec<Credential> {
+    let mut all = Vec::new();
+    if let Some(object) = view.objects(kind).object(name) {
+        add_outbound(&mut all, &Owner(kind, &object.name), &object.spec.to_value());
     }
     all
 }

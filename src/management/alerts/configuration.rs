@@ -1,32 +1,61 @@
 //! Finds the partners whose configuration does not let them exchange files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use argosy_api::partners::CheckResult;
 use argosy_model::catalog::tables::alerts::{Alert, Cause};
-use argosy_model::catalog::{Kind, ObjectKey};
+use argosy_model::catalog::{Kind, ObjectKey, View};
+use argosy_model::ids::Name;
 use argosy_partners::health::Facts;
 use argosy_partners::scope::Scopes;
 use argosy_util::error::Message;
 
 use crate::assess::Symptom;
 
+/// Compares the configurations. The revision also changes with the state of every job.
+pub fn has_same_objects(before: &View, after: &View) -> bool {
+    Kind::ALL.into_iter().all(|kind| before.changed(after, kind).is_empty())
+}
+
+/// Returns the partners whose objects have changed, or `None` if an object has changed that belongs to no partner.
+pub fn changed_partners(before: &View, after: &View) -> Option<BTreeSet<Name>> {
+    let mut partners = BTreeSet::new();
+
+    for kind in Kind::ALL {
+        for (name, _) in before.changed(after, kind) {
+            let old = before.partner_of(kind, name.as_str());
+            let new = after.partner_of(kind, name.as_str());
+            if old.is_none() && new.is_none() {
+                return None;
+            }
+            partners.extend(old.into_iter().chain(new).map(|partner| partner.name.clone()));
+        }
+    }
+
+    Some(partners)
+}
+
 /// The result of checking all partners.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Configuration {
     failures: Vec<Symptom>,
-    /// The objects that could not be checked, such as an account outside its allowed hours.
-    skipped: BTreeSet<ObjectKey>,
+    /// The objects that could not be checked, such as an account outside its allowed hours, each with its partner.
+    skipped: BTreeMap<ObjectKey, Name>,
 }
 
 impl Configuration {
-    /// Checks the enabled partners and their accounts. Takes time in proportion to their number.
-    pub fn check(facts: &Facts) -> Self {
+    /// Replaces the results for `partners`, of which it checks the enabled ones. Takes time in proportion to their number.
+    pub fn check(&self, facts: &Facts, partners: &BTreeSet<Name>) -> Self {
+        let mut this = self.clone();
+        this.failures
+            .retain(|failure| failure.partner.as_ref().is_none_or(|name| !partners.contains(name)));
+        this.skipped.retain(|_, name| !partners.contains(&*name));
+
         let view = &facts.view;
-        let enabled = view.partners.values().filter(|partner| partner.spec.enabled);
+        let existing = partners.iter().filter_map(|name| view.partners.get(name));
+        let enabled = existing.filter(|partner| partner.spec.enabled);
         let scopes = Scopes::find(view, enabled.map(|partner| partner.name.clone()).collect());
-        let mut this = Self::default();
 
         for (name, scope) in &scopes.by_partner {
             let Some(partner) = view.partners.get(name) else {
@@ -40,7 +69,7 @@ impl Configuration {
                 };
 
                 if check.result == CheckResult::Skipped {
-                    this.skipped.insert(subject);
+                    this.skipped.insert(subject, name.clone());
                 } else if check.result == CheckResult::Failed {
                     let detail = Message {
                         detail: check.detail,
@@ -68,6 +97,6 @@ impl Configuration {
 
     /// Returns whether the subject of `alert` could not be checked.
     pub fn is_unobserved(&self, alert: &Alert) -> bool {
-        self.skipped.contains(&alert.subject)
+        self.skipped.contains_key(&alert.subject)
     }
 }

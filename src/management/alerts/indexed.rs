@@ -18,7 +18,7 @@ use argosy_reports::deadlines;
 use argosy_util::error::Message;
 
 use crate::assess::Symptom;
-use crate::pauses::Pauses;
+use crate::pauses::{PauseCache, Pauses};
 use crate::transfers::{Runs, omitted, partner_of_file};
 
 /// Time after its arrival for which a file counts that has failed and has no record.
@@ -43,7 +43,12 @@ pub struct Indexed {
 
 impl Indexed {
     /// Reads the index.
-    pub async fn read(index: &Arc<AuditIndex>, view: &View, now: UnixMillis) -> Result<Self, SearchError> {
+    pub async fn read(
+        index: &Arc<AuditIndex>,
+        pauses: &PauseCache,
+        view: &View,
+        now: UnixMillis,
+    ) -> Result<Self, SearchError> {
         let mut this = Self {
             overdue: deadlines::overdue(index, view, None).await?,
             ..Self::default()
@@ -54,7 +59,7 @@ impl Indexed {
             this.failed = search(index, TrackingState::Failed, Some(now - FAILURE_PERIOD), failing).await?;
         }
 
-        let paused = Pauses::find(view, now).transfers_without_end();
+        let paused = pauses.get(view, now).transfers_without_end();
         if !paused.is_empty() {
             this.waiting = search(index, TrackingState::Waiting, None, paused).await?;
         }

@@ -2,7 +2,7 @@
 //!
 //! Each source is read in its own loop, and a round uses the latest results. So a slow source delays no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_auth::Authenticator;
 use argosy_model::catalog::tables::alerts::{AlertOp, JOB_KIND};
-use argosy_model::catalog::{JobId, Kind, OperationalOp, SETTINGS_NAME, Transaction, View};
+use argosy_model::catalog::{JobId, OperationalOp, SETTINGS_NAME, Transaction, View};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease, LeaseError};
@@ -22,7 +22,7 @@ use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
 
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, changed_partners, has_same_objects};
 use crate::events;
 use crate::indexed::Indexed;
 use crate::limits::{self, Damper};
@@ -47,6 +47,8 @@ const MAX_READ_PAUSE: Duration = Duration::from_secs(10);
 const CHECK_PAUSE_FACTOR: u32 = 49;
 /// Interval at which an unchanged configuration is checked, because accounts and invitations expire.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// For this time for each partner after a check of all, a change to a partner leads to a check of that one only.
+const CHECK_INTERVAL_PER_PARTNER: Duration = Duration::from_millis(60);
 /// Time for which the index must have been unreadable before the job reports that.
 const MAX_UNREAD_TIME: Duration = Duration::from_secs(60);
 /// Maximum number of changes in one commit. So many alerts of the largest size fit into a command.
@@ -170,11 +172,12 @@ impl AlertJob {
 
     async fn poll_index(&self, latest: &Latest) -> Result<(), JobError> {
         let mut polls = ticks(Duration::ZERO);
+        let pauses = latest.borrow().pauses.clone();
 
         loop {
             polls.tick().await;
             let view = self.node.view();
-            let query = Indexed::read(&self.index, &view, self.node.clock.now()).boxed();
+            let query = Indexed::read(&self.index, &pauses, &view, self.node.clock.now()).boxed();
             self.read(query, latest, |all| &mut all.indexed).await;
         }
     }
@@ -226,17 +229,46 @@ impl AlertJob {
 
         loop {
             let view = self.node.view();
-            let facts = Facts::of_configuration(view.clone(), self.node.clock.now(), self.authenticator.clone());
             let started = Instant::now();
-            let configuration = blocking(move || Configuration::check(&facts)).await?;
+            let all = view.partners.keys().cloned().collect();
+            let mut result = self.check(Arc::default(), &view, all, latest).await?;
 
-            latest.send_modify(|all| all.configuration = Some(Arc::new(configuration)));
-            sleep(started.elapsed() * CHECK_PAUSE_FACTOR).await;
+            let postponement = CHECK_INTERVAL_PER_PARTNER * view.partners.len() as u32;
+            let mut checked = view.clone();
+            while started.elapsed() < CHECK_INTERVAL {
+                let next = self.node.view();
+                if started.elapsed() >= postponement && !has_same_objects(&view, &next) {
+                    break;
+                }
 
-            while started.elapsed() < CHECK_INTERVAL && has_same_objects(&view, &self.node.view()) {
+                let Some(partners) = changed_partners(&checked, &next) else {
+                    break;
+                };
+                if !partners.is_empty() {
+                    result = self.check(result, &next, partners, latest).await?;
+                }
+
+                checked = next;
                 polls.tick().await;
             }
         }
+    }
+
+    /// Checks `partners`, publishes the result together with the `earlier` one for the others, and pauses.
+    async fn check(
+        &self,
+        earlier: Arc<Configuration>,
+        view: &Arc<View>,
+        partners: BTreeSet<Name>,
+        latest: &Latest,
+    ) -> Result<Arc<Configuration>, JobError> {
+        let facts = Facts::of_configuration(view.clone(), self.node.clock.now(), self.authenticator.clone());
+        let started = Instant::now();
+        let result = Arc::new(blocking(move || earlier.check(&facts, &partners)).await?);
+
+        latest.send_modify(|all| all.configuration = Some(result.clone()));
+        sleep(started.elapsed() * CHECK_PAUSE_FACTOR).await;
+        Ok(result)
     }
 }
 
@@ -244,11 +276,6 @@ fn ticks(offset: Duration) -> Interval {
     let mut ticks = interval_at(Instant::now() + offset, ROUND_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks
-}
-
-/// Compares the configurations. The revision also changes with the state of every job.
-fn has_same_objects(before: &View, after: &View) -> bool {
-    Kind::ALL.into_iter().all(|kind| before.changed(after, kind).is_empty())
 }
 
 /// Commits `changes`, and the `problem` of the job if it is a new one.

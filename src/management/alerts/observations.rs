@@ -10,7 +10,7 @@ use argosy_model::clock::UnixMillis;
 use crate::assess::{Symptom, assess};
 use crate::configuration::Configuration;
 use crate::indexed::Indexed;
-use crate::pauses::Pauses;
+use crate::pauses::{PauseCache, Pauses};
 use crate::probes::Probes;
 use crate::transfers::Runs;
 
@@ -20,6 +20,8 @@ use crate::transfers::Runs;
 pub struct Observations {
     /// What the transfers report.
     pub runs: Arc<Runs>,
+    /// What is paused.
+    pub pauses: PauseCache,
     /// What the probes of storages have found.
     pub probes: Arc<Probes>,
     /// The late, failed and waiting files.
@@ -33,7 +35,7 @@ pub struct Observations {
 impl Observations {
     /// Returns the changes that make the alerts of `view` agree with these results.
     pub fn changes(&self, view: &View, now: UnixMillis) -> BTreeMap<String, AlertOp> {
-        let pauses = Pauses::find(view, now);
+        let pauses = self.pauses.get(view, now);
         let symptoms = self.symptoms(view, &pauses, now);
         assess(
             view,
@@ -50,7 +52,7 @@ impl Observations {
         let mut symptoms = self.runs.symptoms(view, delay, now);
         symptoms.extend(self.probes.symptoms(view, delay));
         symptoms.retain(|symptom| {
-            !symptom.cause.is_outage() || !pauses.covers(view, &symptom.subject, symptom.transfer.as_slice())
+            !symptom.cause.is_outage() || !pauses.covers(view, &symptom.subject, symptom.transfer.as_slice(), now)
         });
 
         if let Some(indexed) = &self.indexed {
@@ -86,7 +88,7 @@ impl Observations {
                 self.runs.is_unobserved(view, alert, now)
             }
             Cause::LoginRefused | Cause::Untrusted | Cause::Unreachable | Cause::Full | Cause::Blocked => {
-                pauses.covers(view, &alert.subject, &alert.transfers)
+                pauses.covers(view, &alert.subject, &alert.transfers, now)
                     || self.runs.is_unobserved(view, alert, now)
                     || self.probes.is_unobserved(view, alert)
             }

@@ -1,11 +1,15 @@
 //! Finds what is paused for maintenance. An outage is expected then.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use argosy_events::tracking::Delivery;
 use argosy_model::catalog::{Kind, ObjectKey, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use parking_lot::Mutex;
+
+use crate::configuration::has_same_objects;
 
 /// A pause of a transfer that has no end time.
 struct EndlessPause {
@@ -15,9 +19,37 @@ struct EndlessPause {
     destination: Option<String>,
 }
 
-/// The pauses at one time.
+/// The pauses that were found last. Clones share them.
+#[derive(Clone, Default)]
+pub struct PauseCache(Arc<Mutex<Arc<Pauses>>>);
+
+impl PauseCache {
+    /// Returns the pauses that are in effect at `now`. Reads the transfers only if something is paused, and only after
+    /// a change or the end of a pause.
+    pub fn get(&self, view: &View, now: UnixMillis) -> Arc<Pauses> {
+        let has_paused_transfer = view.transfers.longest_pause().is_some_and(|pause| pause.is_active(now));
+        if !has_paused_transfer && !view.has_paused_partner(now) {
+            return Arc::default();
+        }
+
+        let known = self.0.lock().clone();
+        let is_in_effect = known.found_at <= Some(now) && known.first_end.is_none_or(|end| now < end);
+        if is_in_effect && has_same_objects(&known.view, view) {
+            return known;
+        }
+
+        let found = Arc::new(Pauses::find(view, now));
+        *self.0.lock() = found.clone();
+        found
+    }
+}
+
+/// The pauses of one configuration, from when they were found until the first of them ends.
+#[derive(Default)]
 pub struct Pauses {
-    now: UnixMillis,
+    view: View,
+    found_at: Option<UnixMillis>,
+    first_end: Option<UnixMillis>,
     /// The transfers that do nothing.
     transfers: BTreeSet<Name>,
     /// The storages that only those transfers use.
@@ -27,12 +59,11 @@ pub struct Pauses {
 
 impl Pauses {
     /// Finds the pauses that are in effect at `now`.
-    pub fn find(view: &View, now: UnixMillis) -> Self {
+    fn find(view: &View, now: UnixMillis) -> Self {
         let mut this = Self {
-            now,
-            transfers: BTreeSet::new(),
-            storages: BTreeSet::new(),
-            endless: BTreeMap::new(),
+            view: view.clone(),
+            found_at: Some(now),
+            ..Self::default()
         };
         let mut active = Vec::new();
 
@@ -50,7 +81,9 @@ impl Pauses {
                 pauses.extend(view.destination_pause(to, now).map(|pause| (pause, Some(to.label()))));
             }
             for (pause, destination) in pauses {
-                if pause.until.is_none() {
+                if let Some(end) = pause.until {
+                    this.first_end = Some(this.first_end.map_or(end, |first| first.min(end)));
+                } else {
                     let endless = this.endless.entry(transfer.name.clone()).or_default();
                     let by = pause.by;
                     endless.push(EndlessPause { by, destination });
@@ -68,12 +101,12 @@ impl Pauses {
     }
 
     /// Returns whether an outage of `subject` is expected, which the transfers `reporters` have reported.
-    pub fn covers(&self, view: &View, subject: &ObjectKey, reporters: &[Name]) -> bool {
+    pub fn covers(&self, view: &View, subject: &ObjectKey, reporters: &[Name], now: UnixMillis) -> bool {
         let name = &subject.name;
         let is_paused = match subject.kind {
             Kind::Transfer => self.transfers.contains(name),
-            Kind::Storage => self.storages.contains(name) || view.storage_pause(name, self.now).is_some(),
-            Kind::Partner => view.partner_pause(name, self.now).is_some(),
+            Kind::Storage => self.storages.contains(name) || view.storage_pause(name, now).is_some(),
+            Kind::Partner => view.partner_pause(name, now).is_some(),
             _ => false,
         };
         is_paused || reporters.iter().any(|reporter| self.transfers.contains(reporter))

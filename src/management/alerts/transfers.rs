@@ -84,7 +84,14 @@ enum Run {
 
 /// The runs of all transfers, as of the latest poll.
 #[derive(Default)]
-pub struct Runs(BTreeMap<Name, Run>);
+pub struct Runs {
+    /// The view of that poll.
+    view: View,
+    /// The nodes that have responded.
+    nodes: BTreeSet<u64>,
+    /// The runs that are silent, were reported or have had an outage. The other transfers of `view` run without trouble.
+    notable: BTreeMap<Name, Run>,
+}
 
 fn lease_of<'a>(view: &'a View, transfer: &Name) -> Option<&'a LeaseRecord> {
     view.operational.leases.get(&Transfer::job_id(transfer))
@@ -116,19 +123,32 @@ impl Runs {
             watched.extend(alert.transfers.iter().cloned());
         }
 
-        for name in view.transfers.keys() {
-            let has_started = match self.0.get(name) {
-                Some(Run::Active { token, .. }) => {
-                    lease_of(view, name).is_some_and(|lease| lease.token == *token && lease.error.is_none())
-                }
-                _ => false,
+        for name in self.uncertain(view, false) {
+            let token = match self.notable.get(name) {
+                Some(Run::Active { token, .. }) => Some(*token),
+                None if self.is_active(name) => lease_of(&self.view, name).map(|lease| lease.token),
+                _ => None,
             };
+
+            let has_started =
+                lease_of(view, name).is_some_and(|lease| Some(lease.token) == token && lease.error.is_none());
             if !has_started {
                 watched.insert(name.clone());
             }
         }
 
         watched
+    }
+
+    /// Returns the transfers of `view` that may have trouble without reporting it. Unless something has changed since the
+    /// latest poll, those that ran without trouble then are not among them.
+    fn uncertain<'a>(&'a self, view: &'a View, has_other_nodes: bool) -> BTreeSet<&'a Name> {
+        let has_same_leases = view.operational.leases.ptr_eq(&self.view.operational.leases);
+        if has_other_nodes || !has_same_leases || !view.transfers.ptr_eq(&self.view.transfers) {
+            return view.transfers.keys().collect();
+        }
+
+        self.notable.keys().collect()
     }
 
     /// Returns what follows from the `responses` to a request for `watched`, which are keyed by the number of the node.
@@ -141,10 +161,15 @@ impl Runs {
         mut responses: BTreeMap<u64, Troubles>,
         now: UnixMillis,
     ) -> Self {
-        let mut runs = BTreeMap::new();
+        let nodes = BTreeSet::from_iter(responses.keys().copied());
+        let reported = Vec::from_iter(responses.values().flat_map(BTreeMap::keys).cloned());
+        let mut names = self.uncertain(view, nodes != self.nodes);
+        names.extend(reported.iter().chain(watched));
+        names.retain(|name| view.transfers.contains_key(*name));
 
-        for name in view.transfers.keys() {
-            let previous = self.0.get(name);
+        let mut notable = BTreeMap::new();
+        for name in names {
+            let previous = self.notable.get(name);
             let mut run = match previous {
                 Some(Run::Silent(since)) => Run::Silent(*since),
                 _ => Run::Silent(now),
@@ -164,20 +189,33 @@ impl Runs {
                 };
             }
 
-            runs.insert(name.clone(), run);
+            if !matches!(
+                run,
+                Run::Active {
+                    has_had_outage: false,
+                    trouble: None,
+                    ..
+                }
+            ) {
+                notable.insert(name.clone(), run);
+            }
         }
 
-        Self(runs)
+        Self {
+            view: view.clone(),
+            nodes,
+            notable,
+        }
     }
 
     /// Returns whether a node has reported that it runs `transfer`.
     pub fn is_active(&self, transfer: &Name) -> bool {
-        matches!(self.0.get(transfer), Some(Run::Active { .. }))
+        self.view.transfers.contains_key(transfer) && !matches!(self.notable.get(transfer), Some(Run::Silent(_)))
     }
 
     /// Returns what the run of `transfer` has reported.
     pub fn trouble(&self, transfer: &Name) -> Option<&TransferTrouble> {
-        match self.0.get(transfer)? {
+        match self.notable.get(transfer)? {
             Run::Active { trouble, .. } => trouble.as_ref(),
             Run::Silent(_) => None,
         }
@@ -187,7 +225,7 @@ impl Runs {
     pub fn symptoms(&self, view: &View, delay: Duration, now: UnixMillis) -> Vec<Symptom> {
         let mut symptoms = Vec::new();
 
-        for (name, run) in &self.0 {
+        for (name, run) in &self.notable {
             let Some(transfer) = view.transfers.get(name) else {
                 continue;
             };
@@ -228,7 +266,7 @@ impl Runs {
             if alert.cause.is_outage() {
                 return lease_of(view, name).is_some_and(|lease| {
                     let is_new_run = alert.since < lease.since && now < lease.since + REDISCOVERY_TIME;
-                    is_new_run && !self.0.get(name).is_some_and(|run| run.has_had_outage(lease))
+                    is_new_run && !self.notable.get(name).is_some_and(|run| run.has_had_outage(lease))
                 });
             }
 

@@ -159,7 +159,7 @@ impl Vfs {
         let impaired = view
             .storages
             .values()
-            .filter(|storage| self.inner.backend(storage).is_impaired());
+            .filter(|storage| !storage.spec.is_remote() && self.inner.backend(storage).is_impaired());
         names.extend(impaired.map(|storage| storage.name.clone()));
         names.retain(|name| view.disabled_partner_of(Kind::Storage, name).is_none());
         names.sort();

@@ -153,14 +153,32 @@ impl StorageProbes {
 
             // The end of a pause is no change of the view.
             let has_pause = view.has_paused_partner(now);
-            drop(view);
             tokio::select! {
                 () = sleep(limits::STORAGE_RETRY_INTERVAL), if has_pause => {}
-                changed = revisions.changed() => if changed.is_err() { return },
+                changed = self.wait_for_change(&node, &mut revisions, view) => if changed.is_err() { return },
                 Some(Err(error)) = tasks.join_next() => if error.is_panic() {
                     std::panic::resume_unwind(error.into_panic());
                 },
             }
+        }
+    }
+
+    /// Waits until the storages or the partners differ from those of `probed`. Until then, the entries stay current.
+    async fn wait_for_change(
+        &self,
+        node: &NodeHandle,
+        revisions: &mut watch::Receiver<u64>,
+        mut probed: Arc<View>,
+    ) -> Result<(), watch::error::RecvError> {
+        loop {
+            revisions.changed().await?;
+            let view = node.view();
+            if !view.storages.ptr_eq(&probed.storages) || !view.partners.ptr_eq(&probed.partners) {
+                return Ok(());
+            }
+
+            self.0.send_modify(|storages| storages.revision = view.revision);
+            probed = view;
         }
     }
 
@@ -468,13 +486,33 @@ impl Prober {
             });
             failure.send_replace(result.failed_since);
 
-            let interval = match result.failed_since {
-                Some(_) => limits::STORAGE_RETRY_INTERVAL,
-                None => limits::STORAGE_PROBE_INTERVAL,
-            };
+            tokio::select! {
+                () = self.wait_until_due(result.failed_since) => {}
+                () = self.entry.wake.notified() => {}
+            }
             previous = Some(result);
-            let _ = timeout(interval, self.entry.wake.notified()).await;
         }
+    }
+
+    async fn wait_until_due(&self, failed_since: Option<Instant>) {
+        if let Some(since) = failed_since {
+            return sleep(self.retry_interval(since)).await;
+        }
+
+        sleep(limits::STORAGE_PROBE_INTERVAL).await;
+        let storages = self.node.view().storages.len();
+        self.entry.target.wait_while_idle(storages).await;
+    }
+
+    fn retry_interval(&self, failed_since: Instant) -> Duration {
+        let spec = &self.entry.storage.spec;
+        if spec.required || !spec.is_remote() {
+            return limits::STORAGE_RETRY_INTERVAL;
+        }
+
+        let longest = limits::SERVER_RETRY_INTERVAL_PER_STORAGE * self.node.view().storages.len() as u32;
+        let interval = longest.min(failed_since.elapsed() / 10);
+        interval.max(limits::STORAGE_RETRY_INTERVAL)
     }
 
     async fn track_healthy_peer(&self, mut failures: watch::Receiver<Option<Instant>>) {
@@ -485,7 +523,7 @@ impl Prober {
             if *failures.borrow() == Some(since) {
                 self.modify_entry(|entry| entry.healthy_peer = peer);
             }
-            sleep(limits::STORAGE_RETRY_INTERVAL).await;
+            sleep(self.retry_interval(since)).await;
         }
     }
 

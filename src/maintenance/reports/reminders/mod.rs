@@ -3,7 +3,7 @@
 //! Every node works out what is due, for its status. Only the leader records events and sends mail. It learns from the audit
 //! log what its predecessors have done, so a reminder is repeated only if its event is lost with a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use argosy_events::prose::format_time;
 use argosy_events::{Event, EventOutcome, ReasonCode};
 use argosy_model::access::Access;
 use argosy_model::catalog::tables::quota_usage::FolderUsage;
-use argosy_model::catalog::{Kind, ObjectId, View};
+use argosy_model::catalog::{Kind, ObjectId, ObjectKey, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
@@ -217,16 +217,17 @@ fn of_quota(
     })
 }
 
-/// The credentials of enabled accounts that have an expiry. Only accounts that have changed are decoded again.
+/// The credentials that can expire, apart from those of disabled accounts. Only what has changed is decoded again.
 #[derive(Default)]
 struct Expiries {
     view: Arc<View>,
     by_account: BTreeMap<Name, Vec<Credential>>,
-    outbound: Vec<Credential>,
+    outbound: BTreeMap<ObjectKey, Vec<Credential>>,
+    of_administrators: Vec<Credential>,
 }
 
 impl Expiries {
-    fn due(&mut self, view: Arc<View>, mut others: Vec<Credential>, now: UnixMillis) -> Vec<Reminder> {
+    fn due(&mut self, view: Arc<View>, others: Vec<Credential>, now: UnixMillis) -> Vec<Reminder> {
         if view.settings().passwords != self.view.settings().passwords || !view.groups.ptr_eq(&self.view.groups) {
             *self = Self::default();
         }
@@ -252,18 +253,33 @@ impl Expiries {
                 .extend((!expiring.is_empty()).then(|| (account.name.clone(), expiring)));
         }
 
-        let is_changed = |kind: Kind| kind != Kind::Account && !self.view.changed(&view, kind).is_empty();
-        if Kind::ALL.into_iter().any(is_changed) {
-            self.outbound = credentials::outbound(&view);
+        for kind in credentials::outbound_kinds() {
+            for (name, _) in self.view.changed(&view, kind) {
+                let key = ObjectKey::new(kind, &name);
+                let found = credentials::outbound_of(&view, kind, name.as_str());
+                if found.iter().any(|credential| credential.expires_at.is_some()) {
+                    self.outbound.insert(key, found);
+                } else {
+                    self.outbound.remove(&key);
+                }
+            }
         }
 
-        others.extend(credentials::of_administrators(&view));
+        let is_changed = |kind: Kind| !self.view.changed(&view, kind).is_empty();
+        if [Kind::ApiToken, Kind::PgpKey, Kind::Partner]
+            .into_iter()
+            .any(is_changed)
+        {
+            self.of_administrators = credentials::of_administrators(&view);
+        }
+
         let mut due: Vec<_> = self
             .by_account
             .values()
             .flatten()
             .chain(&others)
-            .chain(&self.outbound)
+            .chain(&self.of_administrators)
+            .chain(self.outbound.values().flatten())
             .filter_map(|credential| Some((credential.expires_at, of_credential(&view, credential, now)?)))
             .collect();
         due.sort_by_key(|(expires_at, _)| *expires_at);
@@ -300,7 +316,7 @@ struct Done {
 struct Status {
     findings: Vec<Finding>,
     counts: BTreeMap<&'static str, usize>,
-    overdue: Vec<Name>,
+    overdue: BTreeSet<Name>,
     expiring: Option<Arc<[Expiring]>>,
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use argosy_model::catalog::tables::quota_usage::{Amount, QuotaLabel};
-use argosy_model::catalog::{ObjectKey, Quota, StoragePath, Transaction};
+use argosy_model::catalog::{Quota, StoragePath, Transaction};
 use argosy_model::path::VirtualPath;
 use serde_json::json;
 

@@ -1,19 +1,21 @@
 //! How the reports of transfers, probes and the index become symptoms.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use argosy_api::transfers::{Outage, TransferTrouble, TroubledFile};
 use argosy_events::tracking::TrackedFile;
 use argosy_model::catalog::tables::alerts::Cause;
-use argosy_model::catalog::{Kind, LeaseRecord, Transfer};
+use argosy_model::catalog::{Kind, LeaseRecord, Transfer, View};
 use argosy_model::health::StorageReport;
 use argosy_util::error::Message;
 use serde_json::{Value, json};
 
 use super::{Fixture, at, file, key, name};
+use crate::configuration::changed_partners;
 use crate::indexed::Indexed;
 use crate::observations::Observations;
+use crate::pauses::PauseCache;
 use crate::probes::Probes;
 use crate::transfers::{Troubles, omitted, shorten};
 
@@ -213,6 +215,62 @@ fn transfer_that_does_not_run_is_blocked() {
         assert_eq!(monitor.round(limit - 1, 1, None), "");
         assert_eq!(monitor.round(limit, 1, None), "open blocked push - 0");
         assert_eq!(monitor.round(limit + 2, 1, no_trouble()), "");
+    }
+}
+
+#[test]
+fn transfer_without_trouble_is_left_alone_until_it_reports_or_its_node_fails() {
+    for (node, trouble, expected) in [(1, None, ""), (1, outage(), OUTAGE), (2, None, "open blocked push - 0")] {
+        let mut monitor = Monitor::new();
+        monitor.round(0, 1, no_trouble());
+        monitor.round(2, 1, None);
+        assert!(monitor.observations.runs.watched(&monitor.fixture.view).is_empty());
+        assert!(monitor.observations.runs.is_active(&name("push")));
+
+        monitor.round(4, node, trouble.clone());
+        assert_eq!(monitor.round(304, node, trouble), expected);
+    }
+}
+
+#[test]
+fn pauses_are_found_again_only_after_a_change_or_an_end() {
+    let mut fixture = Fixture::new();
+    fixture.put(Kind::Partner, "acme", &json!({"paused": true}));
+    fixture.put(Kind::Partner, "bank", &json!({"paused_until": at(900)}));
+
+    let cache = PauseCache::default();
+    let first = cache.get(&fixture.view, at(0));
+    assert!(Arc::ptr_eq(&first, &cache.get(&fixture.view, at(899))));
+
+    let covers = |view: &View, time: u64| {
+        let pauses = cache.get(view, at(time));
+        pauses.covers(view, &key(Kind::Transfer, "push"), &[], at(time))
+    };
+    assert!(covers(&fixture.view, 899));
+    assert!(!covers(&fixture.view, 900));
+
+    fixture.put(Kind::Partner, "bank", &json!({"paused": true}));
+    assert!(covers(&fixture.view, 900));
+}
+
+#[test]
+fn change_concerns_the_partners_of_its_object_or_else_all() {
+    for (kind, object, spec, expected) in [
+        (Kind::Partner, "new", json!({}), Some(vec!["new"])),
+        (
+            Kind::Account,
+            "acme",
+            json!({"partner": "bank"}),
+            Some(vec!["acme", "bank"]),
+        ),
+        (Kind::Storage, "files", json!({"root": "/srv/other"}), None),
+    ] {
+        let mut fixture = Fixture::new();
+        let before = fixture.view.clone();
+        fixture.put(kind, object, &spec);
+
+        let expected = expected.map(|names| BTreeSet::from_iter(names.into_iter().map(name)));
+        assert_eq!(changed_partners(&before, &fixture.view), expected, "{object}");
     }
 }
 
