@@ -29,6 +29,7 @@ use argosy_reports::Reminders;
 use argosy_session::Registry;
 use argosy_storage::object::{Coordinator, MemoryBudget};
 use argosy_transfer::job::{ArrivalForwarder, TransferDeps, TransferJob, Transfers};
+use argosy_transfer::wakeups::Wakeups;
 use argosy_vfs::storages::probe::StorageProbes;
 use argosy_vfs::{Vfs, VfsError, VfsHooks};
 use futures_util::{StreamExt, TryStreamExt};
@@ -86,6 +87,7 @@ pub struct Components {
     pub transfers: Transfers,
     pub transfer_job: TransferJob,
     pub arrivals: Arc<ArrivalForwarder>,
+    pub wakeups: Arc<Wakeups>,
     pub backup_times: BackupTimes,
 }
 
@@ -149,6 +151,11 @@ impl Components {
             tracker.clone(),
             file_reader(vfs.clone()),
         );
+
+        let wakeups = Wakeups::new(node.views(), node.clock.clone());
+        let subscribers = wakeups.clone();
+        tracker.on_movement(move |location| subscribers.note_movement(location));
+
         let transfers = Transfers::default();
         let links = gateways.clone();
         let as2 = As2::new(
@@ -165,6 +172,7 @@ impl Components {
             scanners: scanners.clone(),
             scripts: script_policy(config),
             tracker: tracker.clone(),
+            wakeups: wakeups.clone(),
         };
         let transfer_job = TransferJob::new(transfers.clone(), deps).map_err(StartError::TransferSpool)?;
 
@@ -209,6 +217,7 @@ impl Components {
             transfers,
             transfer_job,
             arrivals,
+            wakeups,
             backup_times: BackupTimes::default(),
             node,
         })

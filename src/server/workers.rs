@@ -115,6 +115,7 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
     workers.spawn("job-scheduler", |cx| scheduler::run(job_context(cx)));
     workers.spawn("job-runner", |cx| runner::run(job_context(cx)));
     workers.spawn("transfer-arrivals", |cx| cx.arrivals.run(cx.node, cx.tracker));
+    workers.spawn("transfer-wakeups", |cx| cx.wakeups.run(cx.node.revisions()));
     workers.spawn("reminders", |cx| cx.reminders.run(cx.node, cx.index));
     workers.spawn_graceful("staging-gc", move |cx, stop| {
         staging_gc::run(cx.vfs, cx.node, cx.clocks, jump_detector.clone(), stop)
@@ -194,7 +195,7 @@ fn job_context(cx: Components) -> JobContext {
         Arc::new(ExpectedFileJob {
             node: node.clone(),
             index: cx.index.clone(),
-            tracker: cx.tracker,
+            wakeups: cx.wakeups,
             vfs: vfs.clone(),
         }),
         Arc::new(ReportJob {

@@ -10,3 +10,4 @@ pub mod schedule;
 pub mod select;
 pub mod steps;
 mod tenants;
+pub mod wakeups;

@@ -4,7 +4,7 @@
 //! once. Nothing waits for that, and nothing is lost with it that the journals do not bring later.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use argosy_cluster::NodeId;
@@ -137,6 +137,8 @@ impl Found {
     }
 }
 
+type MovementHook = Box<dyn Fn(&StoragePath) + Send + Sync>;
+
 /// The [`Tracker`] of a node.
 pub struct FileTracker {
     node: NodeHandle,
@@ -145,6 +147,7 @@ pub struct FileTracker {
     found: Mutex<Found>,
     unsent: Mutex<Unsent>,
     has_unsent: Notify,
+    movement_hook: OnceLock<MovementHook>,
     /// Accounts take turns, so that they leave the other searches to administrators.
     account_turn: tokio::sync::Mutex<()>,
 }
@@ -159,6 +162,7 @@ impl FileTracker {
             found: Mutex::default(),
             unsent: Mutex::default(),
             has_unsent: Notify::new(),
+            movement_hook: OnceLock::new(),
             account_turn: tokio::sync::Mutex::default(),
         })
     }
@@ -173,8 +177,21 @@ impl FileTracker {
 
     /// Remembers movements that another node has observed.
     pub fn learn(&self, movements: Vec<Movement>) {
-        let mut recent = self.recent.lock();
-        movements.into_iter().for_each(|movement| recent.add(movement, false));
+        for movement in movements {
+            self.remember(movement, false);
+        }
+    }
+
+    /// Calls `hook` with the location of each movement on any node. Only the first call has an effect.
+    pub fn on_movement(&self, hook: impl Fn(&StoragePath) + Send + Sync + 'static) {
+        let _ = self.movement_hook.set(Box::new(hook));
+    }
+
+    fn remember(&self, movement: Movement, is_own: bool) {
+        if let Some(hook) = self.movement_hook.get() {
+            hook(&movement.placement.copy.location);
+        }
+        self.recent.lock().add(movement, is_own);
     }
 
     /// Returns the last movement at `location`, if it is recent.
@@ -191,7 +208,7 @@ impl FileTracker {
     }
 
     /// Returns the last movement at each location below `folder`, if it is recent.
-    pub fn recent_below(&self, folder: &StoragePath) -> Vec<Movement> {
+    fn recent_below(&self, folder: &StoragePath) -> Vec<Movement> {
         self.recent
             .lock()
             .expire()
@@ -254,7 +271,7 @@ impl Tracker for FileTracker {
     fn observe(&self, event: &Event) {
         for movement in movements(event, self.node.clock.now()) {
             self.unsent.lock().extend(std::slice::from_ref(&movement));
-            self.recent.lock().add(movement, true);
+            self.remember(movement, true);
             self.has_unsent.notify_one();
         }
     }

@@ -4,17 +4,15 @@
 //! does not depend on whether the transfer has run.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_audit::tracking::FileTracker;
 use argosy_audit::{AuditIndex, Search};
 use argosy_events::filter::Filter;
 use argosy_events::{ArrivalRoute, Event, EventType, FileVerb, HandledFile, Outcome, RecordedEvent};
 use argosy_model::catalog::tables::suspensions::Suspension;
 use argosy_model::catalog::{
-    Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, TemporaryNames, Transfer, View, ViewSource,
+    Calendar, ExpectedFile, Kind, ObjectId, ObjectKey, StoragePath, TemporaryNames, Transfer, View, ViewSource, inherit,
 };
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
@@ -27,15 +25,13 @@ use futures_util::future::BoxFuture;
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-use super::{Arrival, Deadline, Visitor, WatchedFolder};
+use super::{Arrival, Deadline, REPLICATION_DELAY, Visitor, WatchedFolder};
 use crate::schedule::{JobState, ScheduleContext, StateError};
 use crate::select::{Readers, Selector, SelectorContext, SourceFile, UsedMarkers};
+use crate::wakeups::{Topic, Wakeups};
 
-/// Interval at which the configuration and the folder are checked for changes.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The time that an event takes to reach this node.
-const REPLICATION_DELAY: Duration = Duration::from_secs(1);
+/// The time before a search is repeated that the index has refused.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The number of events that are read at once, and the maximum number of such pages for one count.
 const PAGE_SIZE: usize = 1000;
@@ -74,14 +70,14 @@ pub struct ExpectedFileJob {
     pub node: NodeHandle,
     /// The audit log.
     pub index: Arc<AuditIndex>,
-    /// Tells when a folder has changed.
-    pub tracker: Arc<FileTracker>,
+    /// Tells when the configuration or a folder has changed.
+    pub wakeups: Arc<Wakeups>,
     /// The storages.
     pub vfs: Vfs,
 }
 
 /// An `expected-file` with everything that it refers to.
-#[derive(Clone, PartialEq)]
+#[derive(PartialEq)]
 struct Config {
     spec: ExpectedFile,
     /// The folder of the account, or the source folder of the transfer.
@@ -203,7 +199,7 @@ impl Config {
 }
 
 struct Arrivals {
-    config: Config,
+    config: Arc<Config>,
     index: Arc<AuditIndex>,
     views: ViewSource,
     clock: Clock,
@@ -306,7 +302,7 @@ impl Arrivals {
         for _ in 0..MAX_PAGES {
             // A busy index must not make files count as missing.
             let Ok(page) = self.index.search(search.clone()).await else {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
 
@@ -337,17 +333,17 @@ impl JobState for Lease {
     }
 }
 
-impl ExpectedFileJob {
-    fn config(&self, name: &Name) -> Option<Config> {
-        let view = self.node.view();
+impl Config {
+    /// Returns the configuration of `name` with the dates of `now`. [`Self::topics`] must cover all that it reads.
+    fn load(view: &Arc<View>, name: &Name, now: UnixMillis) -> Option<Self> {
         let spec = view.expected_files.get(name)?.spec.clone();
 
-        let mut config = Config {
-            folder: spec.location(&view),
+        let mut config = Self {
+            folder: spec.location(view),
             transfer: None,
             transfer_id: None,
             revisions: Vec::new(),
-            time_zone: spec.time_zone(&view),
+            time_zone: spec.time_zone(view),
             holidays: view.holidays(spec.holidays.as_ref()),
             temporary_names: view.settings().temporary_names,
             suspension: view.suspension(Kind::ExpectedFile, name),
@@ -359,7 +355,7 @@ impl ExpectedFileJob {
             .transfer
             .as_deref()
             .and_then(|name| view.transfers.get(name))
-            && let Ok(transfer) = object.spec.with_time_zone(&view).at(self.node.clock.now())
+            && let Ok(transfer) = object.spec.with_time_zone(view).at(now)
         {
             let source = &transfer.source;
             let storage = view.storages.get(source.storage.name());
@@ -373,6 +369,71 @@ impl ExpectedFileJob {
         }
 
         Some(config)
+    }
+
+    /// Returns the topics without which the result of [`Self::load`] does not change.
+    fn topics(&self, view: &View, name: &Name) -> Vec<Topic> {
+        let spec = &self.spec;
+        let mut topics = vec![Topic::object(Kind::ExpectedFile, name), Topic::Settings];
+        topics.extend(spec.holidays.as_deref().map(|name| Topic::object(Kind::Calendar, name)));
+        topics.extend(
+            self.folder
+                .iter()
+                .map(|folder| Topic::object(Kind::Storage, &folder.storage)),
+        );
+
+        if let Some(name) = spec.transfer.as_deref() {
+            let configured = view.transfers.get(name).map(|object| object.spec.with_time_zone(view));
+            let has_dates = configured != self.transfer;
+            topics.push(Topic::object(Kind::Transfer, name));
+            topics.extend(has_dates.then_some(Topic::QuarterHour));
+        }
+
+        if let Some(name) = spec.account.as_deref() {
+            topics.push(Topic::object(Kind::Account, name));
+            match view
+                .accounts
+                .get(name)
+                .map(|account| inherit::groups(view, &account.spec))
+            {
+                Some(Ok(groups)) => topics.extend(groups.iter().map(|group| Topic::object(Kind::Group, &group.name))),
+                // The groups are too many to be listed.
+                Some(Err(_)) => topics.push(Topic::QuarterHour),
+                None => {}
+            }
+        }
+
+        topics
+    }
+
+    /// Waits until this is no longer the configuration of `name`.
+    async fn wait_for_edit(&self, name: &Name, wakeups: &Wakeups, clock: &Clock) {
+        let unedited = wakeups.wait_while(|view| {
+            let is_current = Self::load(view, name, clock.now()).as_ref() == Some(self);
+            is_current.then(|| self.topics(view, name))
+        });
+        unedited.await;
+    }
+
+    /// Runs `deadline` until this is no longer the configuration of `name`.
+    async fn watch(&self, name: &Name, deadline: &Deadline, wakeups: &Wakeups) -> Result<(), StateError> {
+        let edit = async {
+            self.wait_for_edit(name, wakeups, &deadline.context.clock).await;
+            // No commit is in flight while this is held.
+            deadline.tracker.lock().await
+        };
+
+        tokio::select! {
+            _ = edit => Ok(()),
+            result = deadline.run(wakeups) => match result? {},
+            result = deadline.follow(wakeups, self.folder.as_ref()) => match result? {},
+        }
+    }
+}
+
+impl ExpectedFileJob {
+    fn config(&self, name: &Name) -> Option<Arc<Config>> {
+        Config::load(&self.node.view(), name, self.node.clock.now()).map(Arc::new)
     }
 
     /// Returns the means of the job `name` to list the source of `transfer`.
@@ -390,34 +451,6 @@ impl ExpectedFileJob {
             has_dated_folder: true,
         };
         Ok(Selector::new(transfer, &view, caller, context)?)
-    }
-
-    /// Counts while files are missing: when a period starts, and whenever the folder has changed.
-    async fn follow(&self, deadline: &Deadline, folder: Option<&StoragePath>) -> Result<Infallible, StateError> {
-        let mut counted = None;
-        loop {
-            let waiting_since = deadline.waiting_since().await;
-            let started = tokio::time::Instant::now();
-            if let Some(start) = waiting_since {
-                let movements = folder.into_iter().flat_map(|folder| self.tracker.recent_below(folder));
-                let changed = movements.map(|movement| movement.placement.copy.since).max();
-                let period = (start < self.node.clock.now()).then_some(start);
-                if counted.replace((period, changed)) != Some((period, changed)) {
-                    deadline.recount().await?;
-                }
-            }
-
-            // A folder with many events is counted less often, so that it leaves time for other searches.
-            tokio::time::sleep(
-                POLL_INTERVAL
-                    + started
-                        .elapsed()
-                        .saturating_sub(REPLICATION_DELAY)
-                        .min(6 * POLL_INTERVAL)
-                        * 9,
-            )
-            .await;
-        }
     }
 }
 
@@ -445,7 +478,7 @@ impl Job for ExpectedFileJob {
         Box::pin(async move {
             while let Some(config) = job.config(&name) {
                 if config.suspension == Some(Suspension::Ongoing) {
-                    tokio::time::sleep(POLL_INTERVAL).await;
+                    config.wait_for_edit(&name, &job.wakeups, &job.node.clock).await;
                     continue;
                 }
 
@@ -481,19 +514,7 @@ impl Job for ExpectedFileJob {
                     deadline.skip_until(end).await?;
                 }
 
-                let edit = async {
-                    while job.config(&name).as_ref() == Some(&config) {
-                        tokio::time::sleep(POLL_INTERVAL).await;
-                    }
-                    // No commit is in flight while this is held.
-                    deadline.tracker.lock().await
-                };
-
-                tokio::select! {
-                    _ = edit => {}
-                    result = deadline.run() => match result? {},
-                    result = job.follow(&deadline, config.folder.as_ref()) => match result? {},
-                }
+                config.watch(&name, &deadline, &job.wakeups).await?;
             }
             Ok(())
         })
@@ -502,11 +523,84 @@ impl Job for ExpectedFileJob {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use argosy_events::{Attribution, TransferredFile};
+    use argosy_model::catalog::tables::suspensions::row_key;
     use argosy_model::catalog::testing::object;
+    use futures_util::stream::FuturesUnordered;
+    use futures_util::{FutureExt, StreamExt};
+    use parking_lot::Mutex;
     use serde_json::json;
 
     use super::*;
+    use crate::deadline::tests::Test;
+    use crate::wakeups::count_polls;
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_expected_file_is_woken_only_by_what_concerns_it() {
+        let name = |text: &str| Name::parse(text).unwrap();
+        let test = Test::new(json!({}));
+        let clock = test.fixture.clock.clone();
+
+        let current = Arc::new(Mutex::new(Arc::<View>::default()));
+        let source = current.clone();
+        let wakeups = Wakeups::new(Arc::new(move || source.lock().clone()), clock.clone());
+        let put = |kind: Kind, object: &str, spec: Value| {
+            let key = ObjectKey::new(kind, &name(object));
+            let spec = kind.deserialize_spec(&spec).unwrap();
+            Arc::make_mut(&mut current.lock()).substitute(&key, Some(spec)).unwrap();
+            wakeups.catch_up();
+        };
+        let add_partner = |partner: &str| {
+            let home = json!({"path": "/", "storage": "files", "folder": format!("/{partner}")});
+            put(Kind::Account, partner, json!({"home": home}));
+            put(
+                Kind::ExpectedFile,
+                partner,
+                json!({"account": partner, "cron": "0 6 * * *"}),
+            );
+        };
+        let upload = |path: &str| {
+            let path = VirtualPath::parse(path.as_bytes()).unwrap();
+            wakeups.note_movement(&StoragePath::new(&name("files"), &path));
+        };
+
+        add_partner("acme");
+        let acme = name("acme");
+        let config = Config::load(&current.lock(), &acme, clock.now()).unwrap();
+        let deadline = test.load().await;
+        let (work, polls) = count_polls(config.watch(&acme, &deadline, &wakeups));
+
+        let script = async {
+            let pass = |seconds| tokio::time::sleep(Duration::from_secs(seconds));
+            pass(5).await;
+
+            polls.store(0, Ordering::Relaxed);
+            add_partner("bolt");
+            upload("/bolt/a");
+            pass(3600).await;
+            assert_eq!(polls.load(Ordering::Relaxed), 0);
+
+            test.add("a", 0);
+            upload("/acme/a");
+            pass(5).await;
+            assert!(matches!(test.job.events.lock()[..], [Event::DeadlineMet { .. }]));
+
+            let row = row_key(Kind::ExpectedFile, &acme);
+            Arc::make_mut(&mut current.lock())
+                .operational
+                .suspensions
+                .put(row, Suspension::Ongoing);
+            wakeups.catch_up();
+        };
+
+        // Each of these futures is polled only when it has been woken.
+        let work = async { work.await.unwrap() };
+        let mut futures = FuturesUnordered::from_iter([work.boxed_local(), script.boxed_local()]);
+        let both = async { while futures.next().await.is_some() {} };
+        tokio::time::timeout(Duration::from_secs(7200), both).await.unwrap();
+    }
 
     #[test]
     fn file_that_the_route_does_not_take_meets_no_deadline() {

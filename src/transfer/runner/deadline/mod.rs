@@ -11,21 +11,30 @@ mod tests;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use argosy_events::{DeadlineProgress, Event};
-use argosy_model::catalog::{CronSchedule, ExpectedFile};
+use argosy_model::catalog::{CronSchedule, ExpectedFile, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::short_hash;
+use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 pub use self::expected::ExpectedFileJob;
 use crate::schedule::{ScheduleContext, StateError};
+use crate::wakeups::{Topic, Wakeups};
 
 const STATE_KEY: &str = "deadline";
-/// The time between two counts while files are overdue, in milliseconds.
-const RECOVERY_INTERVAL: i64 = 60_000;
+/// The range of the time between two counts while files are overdue, in milliseconds.
+const MIN_RECOVERY_INTERVAL: i64 = 60_000;
+const MAX_RECOVERY_INTERVAL: i64 = 3_600_000;
+/// The time that an event takes to reach this node.
+const REPLICATION_DELAY: Duration = Duration::from_secs(1);
+/// The time after the last change of a folder at which it is counted once more, in case an event took longer.
+const REPEAT_DELAY: Duration = Duration::from_secs(60);
 /// Maximum number of past due times that get a verdict after an outage.
 const MAX_OVERDUE: usize = 10;
 
@@ -102,6 +111,8 @@ struct Deadline {
     context: ScheduleContext,
     folder: Arc<dyn WatchedFolder>,
     tracker: tokio::sync::Mutex<Tracker>,
+    /// Signals that another period may have begun.
+    has_checked: Notify,
 }
 
 impl Deadline {
@@ -149,6 +160,7 @@ impl Deadline {
             context,
             folder,
             tracker: tracker.into(),
+            has_checked: Notify::new(),
         })
     }
 
@@ -164,10 +176,55 @@ impl Deadline {
     }
 
     /// Gives the warnings and verdicts when they are due.
-    async fn run(&self) -> Result<Infallible, StateError> {
+    async fn run(&self, wakeups: &Wakeups) -> Result<Infallible, StateError> {
         loop {
-            let next = self.check().await?;
-            self.context.sleep_until(Some(next)).await;
+            // The future is boxed, so that an idle job has no memory reserved for it.
+            let next = Box::pin(self.check()).await?;
+            self.has_checked.notify_one();
+            wakeups.sleep_until(Some(next)).await;
+        }
+    }
+
+    /// Counts while files are missing: when a period starts, and whenever `folder` has changed.
+    async fn follow(&self, wakeups: &Wakeups, folder: Option<&StoragePath>) -> Result<Infallible, StateError> {
+        let clock = &self.context.clock;
+        let movements = wakeups.subscribe(Vec::from_iter(folder.cloned().map(Topic::Folder)));
+        let mut counted = None;
+        let mut repeat_at = None;
+
+        loop {
+            let mut opens_at = None;
+            if let Some(start) = self.waiting_since().await {
+                let is_open = start < clock.now();
+                let period = is_open.then_some(start);
+                if counted.replace(period) != Some(period) {
+                    let started = tokio::time::Instant::now();
+                    Box::pin(self.recount()).await?;
+
+                    // A folder with many events is counted less often, so that it leaves time for other searches.
+                    let effort = started.elapsed().saturating_sub(REPLICATION_DELAY);
+                    tokio::time::sleep(effort.min(Duration::from_secs(6)) * 9).await;
+                    continue;
+                }
+                opens_at = (!is_open).then_some(start + Duration::from_millis(1));
+            }
+
+            tokio::select! {
+                () = movements.changed() => {
+                    // One count covers an upload and the delivery that follows it.
+                    tokio::time::sleep(REPLICATION_DELAY).await;
+                    movements.changed().now_or_never();
+
+                    counted = None;
+                    repeat_at = Some(clock.now() + REPEAT_DELAY);
+                }
+                () = wakeups.sleep_until(repeat_at) => {
+                    counted = None;
+                    repeat_at = None;
+                }
+                () = wakeups.sleep_until(opens_at) => {}
+                () = self.has_checked.notified() => {}
+            }
         }
     }
 
@@ -178,11 +235,14 @@ impl Deadline {
             self.survey(&mut tracker).await;
         }
         self.update(&mut tracker).await?;
-        if tracker.state.missed.is_none() {
+        let Some(missed) = &tracker.state.missed else {
             return Ok(tracker.next_check());
-        }
-        let recovery = UnixMillis(self.context.clock.now().0 + RECOVERY_INTERVAL);
-        Ok(tracker.next_check().min(recovery))
+        };
+
+        // These counts only find the files that Argosy has not seen arrive, so they become rarer.
+        let now = self.context.clock.now();
+        let interval = ((now.0 - missed.due.0) / 10).clamp(MIN_RECOVERY_INTERVAL, MAX_RECOVERY_INTERVAL);
+        Ok(tracker.next_check().min(UnixMillis(now.0 + interval)))
     }
 
     /// Counts the files now, and gives the verdicts that follow.

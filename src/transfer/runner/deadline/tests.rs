@@ -1,5 +1,6 @@
 //! Tests of deadlines. Each step runs as if on another node.
 
+use argosy_model::catalog::View;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -27,16 +28,16 @@ impl WatchedFolder for Files {
 }
 
 /// Files that are due every day at 06:00.
-struct Test {
+pub(super) struct Test {
     spec: ExpectedFile,
     /// Has the clock.
-    fixture: Fixture,
-    job: Arc<MemoryJob>,
+    pub(super) fixture: Fixture,
+    pub(super) job: Arc<MemoryJob>,
     files: Arc<Files>,
 }
 
 impl Test {
-    fn new(mut spec: Value) -> Self {
+    pub(super) fn new(mut spec: Value) -> Self {
         spec["cron"] = "0 6 * * *".into();
         Self {
             spec: serde_json::from_value(spec).unwrap(),
@@ -50,11 +51,11 @@ impl Test {
         Self::new(json!({"min_files": 2, "window": "5h", "warn_before": "1h"}))
     }
 
-    fn add(&self, name: &'static str, hour: i64) {
+    pub(super) fn add(&self, name: &'static str, hour: i64) {
         self.files.0.lock().push((name, hour));
     }
 
-    async fn load(&self) -> Deadline {
+    pub(super) async fn load(&self) -> Deadline {
         let name = Name::parse("morning").unwrap();
         let context = context(&self.job, &self.fixture);
         Deadline::load(&name, &self.spec, "UTC", self.files.clone(), context)
@@ -121,7 +122,8 @@ async fn a_successor_records_a_verdict_that_was_only_committed() {
     let deadline = test.load().await;
     *test.job.loses_replies.lock() = true;
     test.fixture.at(6 * HOUR);
-    assert!(deadline.run().await.is_err() && test.job.events.lock().is_empty());
+    let wakeups = Wakeups::new(Arc::new(Arc::<View>::default), test.fixture.clock.clone());
+    assert!(deadline.run(&wakeups).await.is_err() && test.job.events.lock().is_empty());
     *test.job.loses_replies.lock() = false;
     assert_eq!(step(&test, 6).await, ["missed 6h 0"]);
 }

@@ -2,17 +2,16 @@
 //! already started.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::catalog::{Kind, ObjectId, StoragePath, TransferDestination, TransferPause, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
-/// Interval at which the clock is compared with the ends of pauses.
-const PAUSE_INTERVAL: Duration = Duration::from_secs(1);
+use crate::wakeups::{Topic, Wakeups};
 
 /// Why files wait for a partner.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,8 +26,11 @@ pub struct PartnerCheck {
     pub(crate) views: ViewSource,
     pub(crate) revisions: watch::Receiver<u64>,
     pub(crate) clock: Clock,
+    pub(crate) wakeups: Arc<Wakeups>,
     /// The partners because of which a check has failed.
     pub(crate) awaited: Mutex<BTreeSet<(Name, PartnerStop)>>,
+    /// Signals an addition to `awaited`.
+    pub(crate) has_awaited: Notify,
 }
 
 impl PartnerCheck {
@@ -83,7 +85,9 @@ impl PartnerCheck {
 
     /// Notes that a file waits for `partner`, and returns the reason.
     fn wait_for(&self, view: &View, partner: &Name, stop: PartnerStop) -> Fault {
-        self.awaited.lock().insert((partner.clone(), stop));
+        if self.awaited.lock().insert((partner.clone(), stop)) {
+            self.has_awaited.notify_one();
+        }
 
         let state = match stop {
             PartnerStop::Disabled => "disabled",
@@ -115,24 +119,34 @@ impl PartnerCheck {
 
     /// Waits until a partner because of which a check has failed is enabled, or its pause has ended. Cancel safe.
     pub(crate) async fn wait_until_enabled(&self) {
-        let mut revisions = self.revisions.clone();
-        while !self.forget_enabled() {
-            if let Ok(Err(_)) = tokio::time::timeout(PAUSE_INTERVAL, revisions.changed()).await {
-                std::future::pending::<()>().await;
+        loop {
+            tokio::select! {
+                () = self.wakeups.wait_while(|view| self.forget_enabled(view)) => return,
+                () = self.has_awaited.notified() => {}
             }
         }
     }
 
-    /// Forgets the awaited partners that no longer stop files, and returns whether there were any.
-    fn forget_enabled(&self) -> bool {
-        let view = (self.views)();
+    /// Forgets the awaited partners that no longer stop files. If there are none, returns what can change that.
+    fn forget_enabled(&self, view: &View) -> Option<Vec<Topic>> {
+        let now = self.clock.now();
         let mut awaited = self.awaited.lock();
 
         let before = awaited.len();
         awaited.retain(|(partner, stop)| match stop {
             PartnerStop::Disabled => view.disabled_partner_of(Kind::Partner, partner).is_some(),
-            PartnerStop::Paused => view.partner_pause(partner, self.clock.now()).is_some(),
+            PartnerStop::Paused => view.partner_pause(partner, now).is_some(),
         });
-        awaited.len() < before
+        if awaited.len() < before {
+            return None;
+        }
+
+        let mut topics = Vec::new();
+        for (partner, _) in awaited.iter() {
+            let pause_end = view.partner_pause(partner, now).and_then(|pause| pause.until);
+            topics.push(Topic::object(Kind::Partner, partner));
+            topics.extend(pause_end.map(Topic::Time));
+        }
+        Some(topics)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::catalog::{
-    Budget, NameTemplate, OverwriteRule, Pattern, StoragePath, Transfer, TransferDestination, TransferPause, View,
+    Budget, Kind, NameTemplate, OverwriteRule, Pattern, StoragePath, Transfer, TransferDestination, TransferPause, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -22,6 +22,7 @@ use crate::endpoint::{Disposal, MAX_NAME_ATTEMPTS, numbered};
 use crate::schedule::{ScheduleContext, StateError};
 use crate::select::{NameContext, NameError, Namer, Selector, SelectorContext, SourceFile, resolve_name};
 use crate::tenants::TransferTenant;
+use crate::wakeups::Topic;
 
 /// A destination with its templates compiled.
 pub(super) struct Route {
@@ -79,7 +80,7 @@ pub(super) struct Config {
 }
 
 /// Returns the revisions of the objects that the configuration of the transfer `name` is made from, and a hash of
-/// what else it uses.
+/// what else it uses. [`topics`] must cover all that it reads.
 pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     let Some(transfer) = view.transfers.get(name) else {
         return Vec::new();
@@ -121,6 +122,30 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     revisions.extend(pauses.map(|pause| pause.as_ref().map_or(0, pause_revision)));
 
     revisions
+}
+
+/// Returns the topics without which the result of [`revisions`] does not change.
+pub(super) fn topics(view: &View, name: &Name) -> Vec<Topic> {
+    let mut topics = vec![Topic::object(Kind::Transfer, name), Topic::Settings];
+    let Some(transfer) = view.transfers.get(name) else {
+        return topics;
+    };
+
+    let spec = &transfer.spec;
+    topics.extend(spec.storages().map(|name| Topic::object(Kind::Storage, name)));
+    topics.extend(spec.holidays.as_deref().map(|name| Topic::object(Kind::Calendar, name)));
+    topics.extend(spec.tenant.as_deref().map(|name| Topic::object(Kind::Tenant, name)));
+
+    let mut partners = Vec::from_iter(spec.partner.as_deref());
+    partners.extend(spec.destinations.iter().filter_map(|to| to.as2_partner.as_deref()));
+    for used in view.objects(Kind::Transfer).folders(name.as_str()) {
+        let of_storage = view.partner_of(Kind::Storage, used.folder.storage.as_str());
+        let owners = of_storage.into_iter().chain(view.partner_at(&used.folder));
+        partners.extend(owners.map(|partner| &partner.name));
+    }
+    topics.extend(partners.into_iter().map(|name| Topic::object(Kind::Partner, name)));
+
+    topics
 }
 
 fn pause_revision(pause: &TransferPause) -> u64 {
@@ -188,10 +213,11 @@ impl Config {
         let encryption = spec
             .storages()
             .find_map(|name| run.endpoint(&view, name)?.caller().encryption());
-        let own = Vec::from_iter(spec.storages().chain(view.storages.keys()).filter(is_own));
         // If one of the transfer's storages is encrypted, choose an encrypted storage for the only copy of a file too.
-        let copy_storage = own
-            .into_iter()
+        let copy_storage = spec
+            .storages()
+            .chain(view.storages.keys())
+            .filter(is_own)
             .find(|name| encryption.is_none() || view.is_encrypted(name))
             .cloned();
         run.endpoints.set_encryption(encryption);

@@ -17,6 +17,7 @@ use super::queue::Work;
 use super::triggers::Request;
 use crate::endpoint::decode_version;
 use crate::select::{NameContext, SourceFile};
+use crate::wakeups::Topic;
 
 pub(super) fn failed(error: impl ToString) -> TransferError {
     TransferError::Failed(error.to_string())
@@ -69,6 +70,7 @@ impl TransferRun {
         let config = self.config.lock().clone().ok_or(TransferError::NotRunning)?;
         // Refuse the request while the configuration is outdated, because a request must see an edit that preceded it.
         if config.revisions != super::config::revisions(&(self.node.views)(), &self.name) {
+            self.node.wakeups.wake(Topic::object(Kind::Transfer, &self.name));
             return Err(TransferError::NotRunning);
         }
 

@@ -77,10 +77,11 @@ use crate::endpoint::{Destination, EndpointContext, Handle, PartnerCheck};
 use crate::schedule::{JobState, StateError};
 use crate::select::{Arrivals, UsedMarkers};
 use crate::steps::Pipeline;
+use crate::wakeups::{Topic, Wakeups};
 
 /// Number of arrivals that are looked up at once.
 const ARRIVAL_BATCH: usize = 16;
-/// Interval at which a transfer that selects files by date looks at the clock.
+/// Interval at which a transfer checks whether the files of the previous date have been started.
 const DATE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a transfer checks whether its tenant is within its budget in the audit log again.
 const BUDGET_INTERVAL: Duration = Duration::from_secs(1);
@@ -99,8 +100,10 @@ pub struct TransferNode {
     pub cluster: String,
     /// Returns the current configuration.
     pub views: ViewSource,
-    /// Changes with the configuration.
+    /// Changes with every entry of the log, so only work in progress may wait for it.
     pub revisions: watch::Receiver<u64>,
+    /// Wakes idle runs.
+    pub wakeups: Arc<Wakeups>,
     /// Gives access to the storages.
     pub vfs: Vfs,
     /// The cluster clock.
@@ -169,7 +172,9 @@ impl TransferRun {
                 views: node.views.clone(),
                 revisions: node.revisions.clone(),
                 clock: node.clock.clone(),
+                wakeups: node.wakeups.clone(),
                 awaited: Mutex::default(),
+                has_awaited: tokio::sync::Notify::new(),
             },
             node,
             name,
@@ -199,6 +204,11 @@ impl TransferRun {
         (run, work)
     }
 
+    /// Returns the name of the transfer.
+    pub fn name(&self) -> &Name {
+        &self.name
+    }
+
     /// Announces complete files that have arrived on the source storage, or the progress of their senders.
     pub fn announce(&self, arrivals: Vec<FileArrival>) {
         self.review_troubles(&arrivals);
@@ -220,7 +230,7 @@ impl TransferRun {
                 biased;
                 () = self.wait_for_edit(&config) => config.slots.close(),
                 () = self.wait_for_new_date(&config) => {}
-                () = config.schedule.sleep_until(config.pause_end) => {}
+                () = self.node.wakeups.sleep_until(config.pause_end) => {}
                 result = self.dispatch(&config, &mut tasks) => match result? {},
                 result = self.follow_timetable(&config) => match result? {},
                 never = self.resume_for_partners(&config) => match never {},
@@ -317,12 +327,11 @@ impl TransferRun {
     }
 
     async fn wait_for_edit(&self, config: &Config) {
-        let mut revisions = self.node.revisions.clone();
-        while config::revisions(&(self.node.views)(), &self.name) == config.revisions {
-            if revisions.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
+        let unedited = self.node.wakeups.wait_while(|view| {
+            let is_current = config::revisions(view, &self.name) == config.revisions;
+            is_current.then(|| config::topics(view, &self.name))
+        });
+        unedited.await;
     }
 
     /// Waits until the dates that select files have changed, and the files of the previous ones have been started.
@@ -331,9 +340,11 @@ impl TransferRun {
             return std::future::pending().await;
         }
 
-        while !config.is_outdated(self.node.clock.now()) {
-            tokio::time::sleep(DATE_INTERVAL).await;
-        }
+        let same_date = self.node.wakeups.wait_while(|_| {
+            let is_current = !config.is_outdated(self.node.clock.now());
+            is_current.then(|| vec![Topic::QuarterHour])
+        });
+        same_date.await;
 
         let is_busy = || {
             let is_scanning = self.requests.contains(Request::Scan) || self.status.scans().is_scanning;
@@ -400,10 +411,13 @@ impl TransferRun {
                 if self.partners.check(spec).is_err() {
                     continue;
                 }
-                if let Err(error) = Destination::new(&self.endpoints, endpoint, spec)
-                    .remove_orphans(handles)
-                    .await
-                {
+
+                // The future is boxed, so that an idle run has no memory reserved for it.
+                let removal = Box::pin(async {
+                    let destination = Destination::new(&self.endpoints, endpoint, spec);
+                    destination.remove_orphans(handles).await
+                });
+                if let Err(error) = removal.await {
                     tracing::debug!(%error, "failed to remove the temporary files of earlier runs");
                 }
             }

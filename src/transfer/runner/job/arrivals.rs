@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use crate::select::transfers_reading;
+
 /// Peer route whose request is the name of a transfer, arrivals on its source storage, and their tracking IDs.
 pub(super) const ROUTE: PeerRoute<(Name, Vec<FileArrival>, Vec<Movement>), ()> = PeerRoute::new("transfer-arrivals");
 /// Maximum number of arrivals that wait to be sent for one transfer.
@@ -40,10 +42,9 @@ impl ArrivalForwarder {
     pub fn hook(self: &Arc<Self>, node: NodeHandle) -> argosy_vfs::ArrivalHook {
         let this = self.clone();
         Box::new(move |storage: &Name, arrival: FileArrival| {
-            for transfer in node.view().transfers.values() {
-                let Transfer { source, mode, .. } = &transfer.spec;
-                let is_in_source = source.storage.name() == storage && arrival.path.is_within(&source.fixed_path());
-                if is_in_source && *mode != TransferMode::Retention {
+            let view = node.view();
+            for transfer in transfers_reading(&view, &StoragePath::new(storage, &arrival.path)) {
+                if transfer.spec.mode != TransferMode::Retention {
                     let mut pending = this.pending.lock();
                     let arrivals = pending.entry(transfer.name.clone()).or_default();
                     if arrivals.len() < MAX_PENDING {

@@ -5,7 +5,7 @@ mod arrivals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, TransferReport, TransferTrouble};
 use argosy_audit::tracking::FileTracker;
@@ -28,16 +28,30 @@ pub use self::arrivals::ArrivalForwarder;
 use crate::engine::{StateStore, TransferNode, TransferRun};
 use crate::schedule::StateError;
 use crate::steps::{Pipeline, PipelineParts};
+use crate::wakeups::Wakeups;
 
 /// The folder in a node's data directory that has the only copies of files.
 pub const UNDELIVERED_DIR: &str = "transfer-undelivered";
 
 /// The transfers that run on this node.
 #[derive(Clone, Default)]
-pub struct Transfers(Arc<Mutex<BTreeMap<Name, Weak<Registration>>>>);
+pub struct Transfers(Arc<Mutex<BTreeMap<Name, Arc<TransferRun>>>>);
 
-/// A run for as long as its job lasts. Requests in progress can hold the run itself for longer.
-struct Registration(Arc<TransferRun>);
+/// Lists a run for as long as its job lasts. Requests in progress can hold the run itself for longer.
+struct Registration {
+    transfers: Transfers,
+    run: Arc<TransferRun>,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut runs = self.transfers.0.lock();
+        let name = self.run.name();
+        if runs.get(name).is_some_and(|listed| Arc::ptr_eq(listed, &self.run)) {
+            runs.remove(name);
+        }
+    }
+}
 
 impl Transfers {
     /// Receives the arrivals that other members forward.
@@ -67,7 +81,11 @@ impl Transfers {
     }
 
     fn get(&self, name: &Name) -> Option<Arc<TransferRun>> {
-        Some(self.0.lock().get(name)?.upgrade()?.0.clone())
+        self.0.lock().get(name).cloned()
+    }
+
+    fn runs(&self) -> Vec<Arc<TransferRun>> {
+        self.0.lock().values().cloned().collect()
     }
 }
 
@@ -115,26 +133,24 @@ fn report_metrics(samples: &mut Samples, transfer: &str, report: &TransferReport
 impl Transfers {
     /// Reports on every transfer whose lease this node holds, including paused ones. Does not block.
     pub fn reports(&self) -> BTreeMap<Name, TransferReport> {
-        let runs = self.0.lock().clone().into_iter();
-        runs.filter_map(|(name, run)| Some((name, run.upgrade()?.0.report())))
-            .collect()
+        let runs = self.runs();
+        runs.iter().map(|run| (run.name().clone(), run.report())).collect()
     }
 
     /// Returns what keeps files from moving, for each loaded run on this node that has any trouble or is in `watched`.
     ///
-    /// A run without trouble costs no I/O.
+    /// A run without trouble is not woken, and costs no I/O.
     pub fn troubles(&self, watched: &BTreeSet<Name>) -> BoxFuture<'_, BTreeMap<Name, TransferTrouble>> {
-        let registered = self.0.lock().clone().into_iter();
-        let runs = Vec::from_iter(registered.filter_map(|(name, run)| Some((name, run.upgrade()?.0.clone()))));
+        let runs = self.runs();
         let watched = watched.clone();
 
         Box::pin(async move {
             let mut troubles = BTreeMap::new();
-            for (name, run) in runs {
+            for run in runs {
                 if let Some(trouble) = run.trouble().await
-                    && (!trouble.outages.is_empty() || !trouble.files.is_empty() || watched.contains(&name))
+                    && (!trouble.outages.is_empty() || !trouble.files.is_empty() || watched.contains(run.name()))
                 {
-                    troubles.insert(name, trouble);
+                    troubles.insert(run.name().clone(), trouble);
                 }
             }
             troubles
@@ -179,6 +195,8 @@ pub struct TransferDeps<'a> {
     pub scripts: ScriptPolicy,
     /// Knows the tracking IDs and the senders of files.
     pub tracker: Arc<FileTracker>,
+    /// Wakes idle runs.
+    pub wakeups: Arc<Wakeups>,
 }
 
 /// Returns the function that records the events of `transfer`.
@@ -212,6 +230,7 @@ impl TransferJob {
         let node = Arc::new(TransferNode {
             cluster: node.status().cluster,
             revisions: node.revisions(),
+            wakeups: deps.wakeups,
             views: node.views(),
             vfs: deps.vfs,
             clock: node.clock.clone(),
@@ -247,10 +266,13 @@ impl Job for TransferJob {
         node.record = recorder(node.journal.clone(), node.tracker.clone(), id);
         node.pipeline.set_recorder(node.record.clone());
         let (run, work) = TransferRun::new(Arc::new(node), name.clone(), lease.token(), Box::new(lease));
-        let registration = Arc::new(Registration(run));
-        let mut runs = self.transfers.0.lock();
-        runs.retain(|_, run| run.strong_count() > 0);
-        runs.insert(name, Arc::downgrade(&registration));
+
+        self.transfers.0.lock().insert(name, run.clone());
+        let registration = Registration {
+            transfers: self.transfers.clone(),
+            run,
+        };
+
         Box::pin(async move {
             let _registration = registration;
             work.await

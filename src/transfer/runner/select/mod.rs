@@ -34,6 +34,7 @@ pub use self::arrivals::{Arrivals, MAX_ARRIVAL_AGE};
 pub use self::marker::{Marker, MarkerUse, UsedMarkers};
 pub use self::name::{NameContext, NameError, Namer, resolve_name};
 pub use self::pending::pending_transfers;
+pub(crate) use self::pending::transfers_reading;
 pub(crate) use self::readers::{Readers, is_partner_route};
 use self::scan::Sightings;
 pub use self::scan::{Notes, Scan};

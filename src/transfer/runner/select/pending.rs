@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use argosy_events::tracking::PendingTransfer;
-use argosy_model::catalog::{StoragePath, Transfer, TransferDestination, View};
+use argosy_model::catalog::folders::{Relation, Role};
+use argosy_model::catalog::{Object, StoragePath, Transfer, TransferDestination, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{Attributes, Folder, StorageError};
@@ -46,13 +47,27 @@ impl Selector {
     }
 }
 
+/// Returns the transfers whose source folder can contain `location` at some date, in order of name.
+pub(crate) fn transfers_reading<'a>(view: &'a View, location: &StoragePath) -> Vec<&'a Arc<Object<Transfer>>> {
+    if view.transfers.is_empty() {
+        return Vec::new();
+    }
+
+    let users = view.folder_users(location, Relation::CONTAINING, &[Role::Source]);
+    let mut transfers = Vec::from_iter(users.filter_map(|user| view.transfers.get(&user.key.name)));
+
+    // The index also finds other spellings, and the same folder on other storages.
+    transfers.retain(|transfer| {
+        let source = &transfer.spec.source;
+        source.storage == location.storage && location.path.is_within(&source.fixed_path())
+    });
+    transfers.sort_by(|left, right| left.name.cmp(&right.name));
+    transfers
+}
+
 /// Returns the transfers that select a file of `size` bytes that appears at `location`. Makes no request.
 pub fn pending_transfers(view: &View, location: &StoragePath, size: u64, now: UnixMillis) -> Vec<PendingTransfer> {
     let destinations = |transfer: &Transfer| {
-        if transfer.source.storage != location.storage || !location.path.is_within(&transfer.source.fixed_path()) {
-            return None;
-        }
-
         let selector = Selector::without_storage(view, transfer, Clock::fixed(now))?;
         let file = SourceFile::written_at(location.path.clone(), size, now);
 
@@ -65,8 +80,8 @@ pub fn pending_transfers(view: &View, location: &StoragePath, size: u64, now: Un
             .then(|| taking.map(TransferDestination::label).collect())
     };
 
-    view.transfers
-        .values()
+    transfers_reading(view, location)
+        .into_iter()
         .filter_map(|transfer| {
             Some(PendingTransfer {
                 destinations: destinations(&transfer.spec)?,

@@ -2,6 +2,7 @@
 //!
 //! That time does not count towards `max_inactivity`, and no due time within it is missed.
 
+use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use super::Row;
@@ -33,6 +34,17 @@ impl View {
     /// Returns the last suspension of an account or an expected file.
     pub fn suspension(&self, kind: Kind, name: &Name) -> Option<Suspension> {
         self.operational.suspensions.get(&row_key(kind, name)).copied()
+    }
+
+    /// Lists the objects of `kind` whose suspension differs in `next`. The cost is proportional to the changes.
+    pub fn changed_suspensions(&self, next: &Self, kind: Kind) -> Vec<Name> {
+        let differences = self.operational.suspensions.diff(&next.operational.suspensions);
+        let rows = differences.map(|difference| match difference {
+            DiffItem::Add(row, _) | DiffItem::Update { new: (row, _), .. } | DiffItem::Remove(row, _) => row,
+        });
+
+        let names = rows.filter_map(|row| row.strip_prefix(kind.as_str())?.strip_prefix('/'));
+        names.filter_map(|name| Name::parse(name).ok()).collect()
     }
 
     /// Returns whether the `expected-file` `name` expects nothing, because a partner is disabled.

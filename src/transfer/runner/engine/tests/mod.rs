@@ -1,6 +1,7 @@
 //! Tests of the engine against POSIX folders. The replicated state is a map whose commits a test can intercept.
 
 mod disabled_partners;
+mod idle;
 mod jobs;
 mod loops;
 mod partner;
@@ -236,7 +237,10 @@ impl Fixture {
             ..VfsHooks::default()
         };
         let vfs = Vfs::new(views.clone(), clock.clone(), Journal::default(), 1, hooks);
+        let wakeups = Wakeups::new(views.clone(), clock.clone());
+        tokio::spawn(wakeups.clone().run(revisions.clone()));
         let node = Arc::new(TransferNode {
+            wakeups,
             as2: None,
             journal: argosy_events::Journal::default(),
             cluster: "test".to_owned(),
