@@ -10,8 +10,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::{
-    AttributeChange, Attributes, BufferPool, CleanupStats, Entry, File, FileId, FsStats, Location, MountedPath,
-    NewUpload, OpenOptions, ProbeTarget, Request, Resumable, StorageError, TransferBackend, UploadState, WritableFile,
+    AttributeChange, Attributes, BufferPool, CleanupStats, Entry, File, FileId, FolderDigest, FsStats, Location,
+    MountedPath, NewUpload, OpenOptions, ProbeTarget, Request, Resumable, StorageError, TransferBackend, UploadState,
+    WritableFile,
 };
 
 /// What a node provides to its backends. Clones are cheap.
@@ -205,6 +206,12 @@ pub trait Backend: TransferBackend {
     /// Returns the attributes of the folders of some mounts, in order, as far as they are cheap to obtain.
     async fn stat_mount_folders(&self, _folders: Vec<VirtualPath>) -> Vec<Option<Attributes>> {
         Vec::new()
+    }
+
+    /// Returns the digest of what [`list`](Self::list) would give a job for each folder, in order, at a lower cost.
+    /// It is `None` for a folder that cannot be read in this way.
+    async fn digest_folders(&self, _requests: Vec<Request>) -> Result<Vec<Option<FolderDigest>>, StorageError> {
+        Err(StorageError::unsupported("digests of folders"))
     }
 
     /// Creates a symbolic link to `target`, which is the text sent by the client. Returns the link's resolved path.

@@ -5,6 +5,7 @@
 
 mod backend;
 mod buffers;
+mod digest;
 pub mod encrypted;
 mod error;
 mod file;
@@ -30,6 +31,7 @@ pub use backend::{
     Backend, Capabilities, Environment, Folder, LockedUpload, Monitor, NameLock, NewName, Observation, PropertyUpdate,
 };
 pub use buffers::{BufferPool, Chunk};
+pub use digest::FolderDigest;
 pub use error::StorageError;
 pub use file::{
     Committed, ExistingFile, File, FileId, FileState, HiddenUpload, OpenResult, Published, Resumable, WritableFile,

@@ -21,9 +21,9 @@ use super::tree::Node;
 use super::upload::{KeyChange, Uploads};
 use super::{Notice, ObjectContext};
 use crate::{
-    AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, FileType, Folder, Location,
-    LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget, Request, StorageError,
-    UploadState, WritableFile,
+    AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, FileType, Folder,
+    FolderDigest, Location, LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget,
+    Request, StorageError, UploadState, WritableFile,
 };
 
 /// A bucket of S3 or GCS, or a container of Azure Blob Storage.
@@ -186,6 +186,16 @@ impl Backend for ObjectBackend {
             return Err(StorageError::NotFolder);
         }
         Ok(Box::new(listing))
+    }
+
+    async fn digest_folders(&self, requests: Vec<Request>) -> Result<Vec<Option<FolderDigest>>, StorageError> {
+        let client = self.client().await?;
+        let mut keys = Vec::new();
+        for request in &requests {
+            request.authorize(Operation::List)?;
+            keys.push(client.key_of(&request.mounted)?);
+        }
+        Ok(client.digest_folders(&keys).await?)
     }
 
     async fn open_for_reading(&self, request: &Request) -> Result<Arc<dyn File>, StorageError> {

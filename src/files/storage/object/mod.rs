@@ -11,6 +11,7 @@ mod conditions;
 mod connect;
 mod coordinator;
 mod copy;
+mod digests;
 mod download;
 mod garage;
 mod limits;

@@ -143,6 +143,38 @@ pub(super) fn is_copy(request: &RelayedRequest) -> bool {
     request.headers.iter().any(|(name, _)| name.ends_with("-copy-source"))
 }
 
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn digests_of_many_folders_take_few_requests_and_equal_those_of_listings() {
+    let node = Node::new(Flavor::Minio);
+    let archive = (0..30).map(|number| format!("20/old/{number}"));
+    let others = ["10/in/", "11/in/a", "11/in/sub/b", "11/in/sub/c", "11/inner", "70/in/a"];
+    for key in archive.chain(others.map(str::to_owned)) {
+        let content: &[u8] = if key.ends_with('/') { b"" } else { b"data" };
+        node.bucket.put(&format!("p/{key}"), content);
+    }
+
+    let folders = Vec::from_iter((10..74).map(|number| node.at(format!("{number}/in"))));
+    let mut expected = Vec::new();
+    for folder in &folders {
+        let mut digest = FolderDigest::MISSING;
+        if let Ok(mut listing) = node.backend.list(folder).await {
+            digest = FolderDigest::EMPTY;
+            while let Some(entry) = listing.next(1).await.unwrap().pop() {
+                digest.add(&entry.name, &entry.attributes);
+            }
+        }
+        expected.push(Some(digest));
+    }
+
+    node.relay.take_requests();
+    assert_eq!(node.backend.digest_folders(folders).await.unwrap(), expected);
+    assert!(node.relay.take_requests().len() <= 4);
+
+    let too_large = node.backend.digest_folders(vec![node.at("20/old")]).await;
+    assert_eq!(too_large.unwrap(), [None]);
+}
+
 async fn check_tree(flavor: Flavor) {
     let node = Node::new(flavor);
     let backend = &node.backend;

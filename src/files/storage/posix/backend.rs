@@ -16,9 +16,13 @@ use super::staged::{clean, replace_lock};
 use super::{Posix, fast_path, listing, open, path_ops, probe, properties, rename_link};
 use crate::limits::{LOCK_RETRY_DELAY, POOL_QUEUE_TIMEOUT};
 use crate::{
-    AttributeChange, Attributes, Backend, Capabilities, CleanupStats, File, Folder, FsStats, LockedUpload, MountedPath,
-    NewName, NewUpload, OpenOptions, ProbeTarget, PropertyUpdate, Request, StorageError, UploadState, WritableFile,
+    AttributeChange, Attributes, Backend, Capabilities, CleanupStats, File, Folder, FolderDigest, FsStats,
+    LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, ProbeTarget, PropertyUpdate, Request, StorageError,
+    UploadState, WritableFile,
 };
+
+/// Number of folders whose digests one job computes.
+const DIGESTS_PER_JOB: usize = 16;
 
 pub(super) struct PosixBackend {
     pub(super) posix: Arc<Posix>,
@@ -88,6 +92,22 @@ impl Backend for PosixBackend {
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
         self.run(request, listing::open).await
+    }
+
+    async fn digest_folders(&self, requests: Vec<Request>) -> Result<Vec<Option<FolderDigest>>, StorageError> {
+        let mut digests = Vec::new();
+        for batch in requests.chunks(DIGESTS_PER_JOB) {
+            let batch = batch.to_vec();
+            let posix = self.posix.clone();
+            let job = move || {
+                let digest = |request: Request| listing::digest(&posix.context(&request), request.mounted).ok();
+                Ok(Vec::from_iter(batch.into_iter().map(digest)))
+            };
+
+            let pool = self.posix.pool(&self.storage);
+            digests.extend(pool.run(job).await?);
+        }
+        Ok(digests)
     }
 
     async fn open_for_reading(&self, request: &Request) -> Result<Arc<dyn File>, StorageError> {

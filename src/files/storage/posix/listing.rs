@@ -18,7 +18,7 @@ use super::resolve::OpContext;
 use super::staged::{FolderId, partial};
 use super::sys::{map_errno, stat_at};
 use crate::names::{is_nfs_deleted, is_staging, split};
-use crate::{Attributes, Entry, FileType, Folder, Location, MountedPath, StorageError};
+use crate::{Attributes, Entry, FileType, Folder, FolderDigest, Location, MountedPath, StorageError};
 
 struct PosixFolder {
     context: OpContext,
@@ -34,6 +34,20 @@ pub(super) fn open(context: &OpContext, mounted: MountedPath) -> Result<Box<dyn 
         mounted,
         reader,
     }))
+}
+
+/// Returns the digest of a folder, which is incomplete if that has too many entries. Runs on the pool.
+pub(super) fn digest(context: &OpContext, mounted: MountedPath) -> Result<FolderDigest, StorageError> {
+    let mut reader = match FolderReader::open(context, mounted) {
+        Err(StorageError::NotFound) => return Ok(FolderDigest::MISSING),
+        reader => reader?,
+    };
+
+    let mut digest = FolderDigest::EMPTY;
+    for entry in reader.next(context, FolderDigest::MAX_ENTRIES + 1)? {
+        digest.add(&entry.name, &entry.attributes);
+    }
+    Ok(digest)
 }
 
 #[async_trait]

@@ -13,7 +13,7 @@ use argosy_model::catalog::{Durability, Object, Storage, StorageBackend};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_storage::names::is_staging;
-use argosy_storage::{Backend, Caller, File, Folder, MountedPath, Request, TrustedPolicy};
+use argosy_storage::{Backend, Caller, File, Folder, FolderDigest, MountedPath, Request, TrustedPolicy};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 
@@ -151,6 +151,15 @@ impl SystemCaller {
     pub async fn list(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, VfsError> {
         let (backend, request) = self.request(path)?;
         backend.list(&request).await
+    }
+
+    /// Returns the digests of `folders` as they are stored, in order. See [`Backend::digest_folders`].
+    pub async fn digest_folders(&self, folders: &[VirtualPath]) -> Result<Vec<Option<FolderDigest>>, VfsError> {
+        let mut requests = Vec::new();
+        for folder in folders {
+            requests.push(self.request(folder)?.1);
+        }
+        self.backend.digest_folders(requests).await
     }
 
     /// Opens a file for reading.

@@ -75,7 +75,7 @@ use self::triggers::{Request, Requests};
 use self::trouble::Troubles;
 use crate::endpoint::{Destination, EndpointContext, Handle, PartnerCheck};
 use crate::schedule::{JobState, StateError};
-use crate::select::{Arrivals, UsedMarkers};
+use crate::select::{Arrivals, SourceWatcher, UsedMarkers};
 use crate::steps::Pipeline;
 use crate::wakeups::{Topic, Wakeups};
 
@@ -120,6 +120,8 @@ pub struct TransferNode {
     pub journal: argosy_events::Journal,
     /// Knows the tracking IDs and the senders of files.
     pub tracker: Arc<dyn Tracker>,
+    /// Tells when a quiet source has changed.
+    pub watcher: Arc<SourceWatcher>,
     /// Sends AS2 messages.
     pub as2: Option<Arc<argosy_as2::As2>>,
 }

@@ -1,11 +1,12 @@
 //! Fills the queue from arrivals and from scans.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use argosy_api::transfers::FileState;
 use argosy_delivery::Fault;
 use argosy_events::Event;
-use argosy_model::catalog::{StoragePath, TransferDestination};
+use argosy_model::catalog::{StoragePath, TransferDestination, TransferTrigger};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
@@ -17,7 +18,7 @@ use super::triggers::Request;
 use super::{ARRIVAL_BATCH, TransferRun};
 use crate::endpoint::{Destination, Disposal, Obstacle, SourcePath};
 use crate::schedule::{RunCause, StateError, Timetable};
-use crate::select::{Arrival, Notes, Scan, ScanError, SourceFile};
+use crate::select::{Arrival, Notes, Scan, ScanError, Snapshot, SourceFile, SourceWatch, wait_for_change};
 
 /// Returns the outage that has kept a scan from listing all of the source.
 async fn scan_fault(config: &Config, result: &Result<Scan, ScanError>) -> Result<Option<Fault>, StateError> {
@@ -66,6 +67,7 @@ impl TransferRun {
             return std::future::pending().await;
         }
 
+        let mut watch = None;
         loop {
             if self.requests.take(Request::Run) {
                 self.status.begin_run(self.node.clock.now());
@@ -90,10 +92,17 @@ impl TransferRun {
                 self.end_run(cause);
             }
 
+            // Only a scan notices that such a file has left, if it has arrived since the watch began.
+            if load.retrying > 0 || load.held > 0 || load.unreleased > 0 {
+                watch = None;
+            }
+            timetable.set_watched(watch.is_some());
+
             self.status.set_next_run(timetable.next_run());
             tokio::select! {
                 result = timetable.due() => result?,
                 () = self.requests.wait() => continue,
+                () = wait_for_change(&mut watch) => continue,
             }
 
             if timetable.current_run().is_some() && !self.status.is_in_run() {
@@ -105,11 +114,20 @@ impl TransferRun {
                 return std::future::pending().await;
             }
 
-            self.scan(config, &mut timetable).await?;
+            let snapshot = self.scan(config, &mut timetable).await?;
+            if config.spec.trigger == TransferTrigger::default() {
+                watch = self.watch_source(config, snapshot);
+            }
         }
     }
 
-    async fn scan(&self, config: &Config, timetable: &mut Timetable) -> Result<(), StateError> {
+    /// Starts to watch the source for a difference from `snapshot`, if there is one and that is possible.
+    pub(super) fn watch_source(&self, config: &Config, snapshot: Option<Snapshot>) -> Option<Arc<SourceWatch>> {
+        self.node.watcher.watch(config.source_endpoint().ok()?, snapshot?)
+    }
+
+    /// Returns what was listed, if no further scan is needed until that changes.
+    async fn scan(&self, config: &Config, timetable: &mut Timetable) -> Result<Option<Snapshot>, StateError> {
         let storage = config.source_storage();
         self.status.set_scanning(true);
         self.status.set_next_run(timetable.next_run());
@@ -152,6 +170,7 @@ impl TransferRun {
             None => self.note_available(&Dependency::Scan),
         }
 
+        let mut snapshot = None;
         if let Ok(scan) = &mut result {
             for aside in &scan.aside_files {
                 let Some((path, id)) = self.endpoints.parse_aside(aside) else {
@@ -171,6 +190,10 @@ impl TransferRun {
             }
 
             self.queue.end_scan(scan);
+            if scan.waiting.count == 0 {
+                snapshot = scan.snapshot.take();
+            }
+
             self.status.set_scan(scan);
             self.stranded.note_scan(scan);
             let gone = config.selector.remove_spent_markers(scan).await;
@@ -180,7 +203,7 @@ impl TransferRun {
         }
 
         self.status.set_scanning(false);
-        Ok(())
+        Ok(snapshot)
     }
 
     fn end_run(&self, cause: RunCause) {

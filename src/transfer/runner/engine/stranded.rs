@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_api::transfers::{TransferTrouble, TroubledFile};
@@ -22,7 +23,8 @@ use super::TransferRun;
 use super::config::Config;
 use super::ledger::FileKey;
 use crate::select::{
-    MAX_ARRIVAL_AGE, Mismatch, Readers, Scan, SourceFile, StrandedFile, StrandedFiles, is_partner_route,
+    MAX_ARRIVAL_AGE, Mismatch, Readers, Scan, Snapshot, SourceFile, SourceWatch, StrandedFile, StrandedFiles,
+    is_partner_route, wait_for_change,
 };
 
 /// The shortest time between two rounds.
@@ -33,7 +35,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RECHECKED_FILES: usize = 10;
 /// Interval at which other objects are checked for changes while no file is reported.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// The longest time between two listings.
+/// The longest time between two listings of a source that is not known to be unchanged.
 const LISTING_INTERVAL: Duration = Duration::from_secs(300);
 /// The time between two listings is at least this multiple of the duration of one.
 const LISTING_SPACING: u32 = 10;
@@ -134,11 +136,13 @@ struct Watch<'a> {
     next_listing: Instant,
     earliest_listing: Instant,
     next_recheck: Instant,
+    /// Suspends `next_listing` until the source changes.
+    unchanged: Option<Arc<SourceWatch>>,
 }
 
 impl Watch<'_> {
-    /// Brings the stranded files up to date, and returns the longest time until the next round.
-    async fn round(&mut self) -> Duration {
+    /// Brings the stranded files up to date, and returns the longest time until the next round, if there is a limit.
+    async fn round(&mut self) -> Option<Duration> {
         let node = &self.run.node;
         let stranded = &self.run.stranded;
 
@@ -149,13 +153,15 @@ impl Watch<'_> {
             std::mem::take(&mut state.changed)
         };
         if !is_watched {
-            return IDLE_INTERVAL;
+            self.unchanged = None;
+            // Whether a partner's own transfer is a route changes only with its configuration.
+            return self.config.spec.partner.is_none().then_some(IDLE_INTERVAL);
         }
 
         let is_outdated = self.readers.is_outdated(&(node.views)());
         let now = Instant::now();
         let needs_listing = stranded.state.lock().needs_listing && self.earliest_listing <= now;
-        if is_outdated || needs_listing || self.next_listing <= now {
+        if is_outdated || needs_listing || self.unchanged.is_none() && self.next_listing <= now {
             self.list().await;
         }
 
@@ -178,11 +184,13 @@ impl Watch<'_> {
         let state = stranded.state.lock();
         if state.needs_listing {
             let wait = self.earliest_listing.saturating_duration_since(Instant::now());
-            wait.min(RECHECK_INTERVAL)
+            Some(wait.min(RECHECK_INTERVAL))
         } else if state.lists().all(StrandedFiles::is_empty) {
-            IDLE_INTERVAL
+            // No change of another object can strand a file in an empty source.
+            let may_have_files = self.unchanged.as_ref().is_none_or(|source| source.has_entries());
+            may_have_files.then_some(IDLE_INTERVAL)
         } else {
-            RECHECK_INTERVAL
+            Some(RECHECK_INTERVAL)
         }
     }
 
@@ -216,12 +224,16 @@ impl Watch<'_> {
         self.earliest_listing = Instant::now() + started.elapsed() * LISTING_SPACING;
         self.next_listing = self.earliest_listing.max(started + interval);
 
-        if found.is_some() {
-            stranded.state.lock().unmatched = found;
+        self.unchanged = None;
+        if let Some((unmatched, snapshot)) = found {
+            if unmatched.is_empty() {
+                self.unchanged = self.run.watch_source(self.config, snapshot);
+            }
+            stranded.state.lock().unmatched = Some(unmatched);
         }
     }
 
-    async fn find_unmatched(&self) -> Option<StrandedFiles> {
+    async fn find_unmatched(&self) -> Option<(StrandedFiles, Option<Snapshot>)> {
         let selector = &self.config.selector;
         let mut unmatched = StrandedFiles::default();
         let mut add = |file: &SourceFile| {
@@ -230,8 +242,8 @@ impl Watch<'_> {
             }
         };
 
-        let has_subfolders = selector.visit_files(&mut add).await.ok()?;
-        if has_subfolders {
+        let visit = selector.visit_files(&mut add).await.ok()?;
+        if visit.has_subfolders {
             for path in self.paths_in_subfolders().await {
                 if let Some(file) = selector.find(&path).await.ok()? {
                     add(&file);
@@ -239,7 +251,7 @@ impl Watch<'_> {
             }
         }
 
-        Some(unmatched)
+        Some((unmatched, visit.snapshot))
     }
 
     /// Returns where files may have arrived below a source that is not recursive.
@@ -279,12 +291,17 @@ impl TransferRun {
             next_listing: Instant::now(),
             earliest_listing: Instant::now(),
             next_recheck: Instant::now() + RECHECK_INTERVAL,
+            unchanged: None,
         };
 
         loop {
             let wait = watch.round().await;
             tokio::time::sleep(MIN_PAUSE).await;
-            let _ = tokio::time::timeout(wait, self.stranded.has_news.notified()).await;
+            tokio::select! {
+                () = self.stranded.has_news.notified() => {}
+                () = wait_for_change(&mut watch.unchanged) => {}
+                () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
+            }
         }
     }
 

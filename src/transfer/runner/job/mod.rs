@@ -241,6 +241,7 @@ impl TransferJob {
             journal,
             tracker: deps.tracker,
             as2: Some(deps.as2),
+            watcher: Arc::default(),
         });
         Ok(Self { transfers, node })
     }

@@ -1,7 +1,8 @@
 //! Decides when a transfer scans its source.
 //!
-//! A continuous transfer scans at an interval. Others scan only during a *run*, which `cron` or an administrator starts
-//! and which ends when its files are done. A run is recorded before it starts, so another node continues it.
+//! A continuous transfer scans at an interval, except while its source is watched. Others scan only during a *run*,
+//! which `cron` or an administrator starts and which ends when its files are done.
+//! A run is recorded before it starts, so another node continues it.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -116,6 +117,8 @@ pub struct Timetable {
     requested: Option<UnixMillis>,
     /// The next scan of a continuous transfer.
     periodic: Option<UnixMillis>,
+    /// Whether `periodic` is suspended.
+    is_watched: bool,
     /// No scan starts before this.
     earliest: UnixMillis,
     retry_delay: i64,
@@ -141,6 +144,7 @@ impl Timetable {
             // The files that the previous owner had started can leave markers behind.
             needs_follow_up: saved.run.is_some(),
             periodic: trigger.is_continuous().then_some(now),
+            is_watched: false,
             context,
             trigger,
             cron,
@@ -193,7 +197,8 @@ impl Timetable {
                 self.save().await?;
             }
 
-            let scan_at = self.requested.into_iter().chain(self.periodic).min();
+            let periodic = if self.is_watched { None } else { self.periodic };
+            let scan_at = self.requested.into_iter().chain(periodic).min();
             let scan_at = if self.scan_started.is_none() {
                 scan_at.map(|time| time.max(self.earliest))
             } else {
@@ -228,6 +233,11 @@ impl Timetable {
     /// Requests a scan as soon as possible, without starting a run.
     pub fn request_scan(&mut self) {
         self.request_at(Some(self.context.clock.now()));
+    }
+
+    /// Suspends the scans at the interval while the source is known to be unchanged, or resumes them.
+    pub fn set_watched(&mut self, is_watched: bool) {
+        self.is_watched = is_watched;
     }
 
     /// Requests a scan once no file is queued or in flight.

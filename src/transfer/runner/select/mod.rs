@@ -13,6 +13,7 @@ mod stranded;
 #[cfg(test)]
 pub(crate) mod tests;
 mod walk;
+mod watch;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -40,6 +41,10 @@ use self::scan::Sightings;
 pub use self::scan::{Notes, Scan};
 pub(crate) use self::stranded::{Mismatch, StrandedFile, StrandedFiles};
 use self::walk::SourceTree;
+pub use self::watch::SourceWatcher;
+#[cfg(test)]
+pub(crate) use self::watch::WATCH_INTERVAL;
+pub(crate) use self::watch::{Snapshot, SourceWatch, wait_for_change};
 use crate::endpoint::is_aside;
 
 /// The start of the names of Argosy's own temporary files, which are never selected.
@@ -204,6 +209,9 @@ pub struct Selector {
     sightings: Mutex<Arc<Sightings>>,
     /// The [IDs](Self::arrival_id) of files that are known to be complete, and wait for a scan.
     announced: Mutex<HashSet<u64>>,
+    /// How often the source has been listed.
+    #[cfg(test)]
+    pub(crate) walks: Mutex<usize>,
 }
 
 impl Selector {
@@ -283,6 +291,8 @@ impl Selector {
             views: None,
             sightings: Mutex::default(),
             announced: Mutex::default(),
+            #[cfg(test)]
+            walks: Mutex::default(),
         })
     }
 

@@ -10,7 +10,7 @@ use argosy_model::path::VirtualPath;
 
 use super::marker::QUIET_MILLIS;
 use super::walk::Listed;
-use super::{Marker, ScanError, Selector, SourceFile, SourceKind, StrandedFiles};
+use super::{Marker, ScanError, Selector, Snapshot, SourceFile, SourceKind, StrandedFiles};
 
 /// Maximum number of files that a scan returns.
 pub(super) const MAX_FILES: usize = if cfg!(test) { 100 } else { 100_000 };
@@ -84,6 +84,8 @@ pub struct Scan {
     /// The used markers that were not listed.
     pub(super) unseen_markers: Vec<u64>,
     pub(crate) is_source_missing: bool,
+    /// What was listed, if another scan of the same entries would find nothing to do, however much later.
+    pub(crate) snapshot: Option<Snapshot>,
 }
 
 impl Scan {
@@ -230,6 +232,13 @@ impl Selector {
 
         scan.needs_follow_up = !scan.files.is_empty() && scan.is_truncated;
         scan.recheck_at = scan.recheck_at.into_iter().chain(scan.stable_at).min();
+
+        // Markers expire, and the files of a retention become old enough.
+        let depends_on_time = (self.marker.is_some() || self.is_retention) && findings.snapshot.has_entries();
+        let has_work = scan.pending > 0 || scan.recheck_at.is_some() || !scan.aside_files.is_empty();
+        if scan.problem.is_none() && !has_work && !depends_on_time {
+            scan.snapshot = Some(findings.snapshot);
+        }
 
         if !scan.is_complete() {
             sightings.complete_at = None;

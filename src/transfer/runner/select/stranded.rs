@@ -10,7 +10,7 @@ use argosy_storage::StorageError;
 use argosy_vfs::FileVersion;
 
 use super::walk::Listed;
-use super::{ScanError, Selector, SourceFile, is_file};
+use super::{ScanError, Selector, Snapshot, SourceFile, is_file};
 
 /// Why a regular file is not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +54,14 @@ impl Mismatch {
 fn is_desktop_file(name: &[u8]) -> bool {
     let names = [".DS_Store", "Thumbs.db", "desktop.ini"];
     name.starts_with(b"._") || names.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+}
+
+/// What [`Selector::visit_files`] has found besides files.
+pub(crate) struct Visit {
+    /// Whether there are subfolders that were left out.
+    pub has_subfolders: bool,
+    /// What was listed, if the same files are stranded for as long as that is unchanged.
+    pub snapshot: Option<Snapshot>,
 }
 
 /// A file that stays in the source.
@@ -200,13 +208,20 @@ impl Selector {
         }
     }
 
-    /// Calls `visit` for each file of the source but its markers. Returns whether there are subfolders that were left out.
-    pub(crate) async fn visit_files(&self, visit: &mut (dyn FnMut(&SourceFile) + Send)) -> Result<bool, ScanError> {
+    /// Calls `visit` for each file of the source but its markers.
+    pub(crate) async fn visit_files(&self, visit: &mut (dyn FnMut(&SourceFile) + Send)) -> Result<Visit, ScanError> {
         let mut visit = |listed| {
             if let Listed::File { file, .. } = listed {
                 visit(&file);
             }
         };
-        Ok(self.walk(&mut visit).await?.has_unlisted_folders)
+        let findings = self.walk(&mut visit).await?;
+
+        let depends_on_time = self.source.max_age.is_some() && findings.snapshot.has_entries();
+        let is_settled = findings.problem.is_none() && !findings.has_unlisted_folders && !depends_on_time;
+        Ok(Visit {
+            has_subfolders: findings.has_unlisted_folders,
+            snapshot: is_settled.then_some(findings.snapshot),
+        })
     }
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use argosy_model::catalog::NameValues;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::is_staging;
-use argosy_storage::{Attributes, Entry, FileType, Folder, StorageError};
+use argosy_storage::{Attributes, Entry, FileType, Folder, FolderDigest, StorageError};
 use argosy_util::error::Message;
 use argosy_vfs::SystemCaller;
 use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::marker::{FolderMarkers, MAX_LONE_MARKERS, Marker};
-use super::{Mismatch, RESERVED_PREFIX, ScanError, Selector, SourceFile, SourceKind, is_file};
+use super::{Mismatch, RESERVED_PREFIX, ScanError, Selector, Snapshot, SourceFile, SourceKind, is_file};
 use crate::endpoint::is_aside;
 
 /// Maximum number of levels of subfolders.
@@ -77,6 +77,7 @@ pub(super) struct Findings {
     pub(super) has_unlisted_folders: bool,
     pub(super) aside_files: Vec<VirtualPath>,
     pub(super) lone_markers: Vec<SourceFile>,
+    pub(super) snapshot: Snapshot,
 }
 
 /// A breadth-first walk, so that an endless subtree does not hide the folders next to it.
@@ -93,6 +94,11 @@ struct Walk<'a> {
 impl Selector {
     /// Calls `visit` for each file of the source. Fails only if the source folder itself cannot be listed.
     pub(super) async fn walk(&self, visit: &mut (dyn FnMut(Listed) + Send)) -> Result<Findings, ScanError> {
+        #[cfg(test)]
+        {
+            *self.walks.lock() += 1;
+        }
+
         let mut walk = Walk {
             selector: self,
             visit,
@@ -163,7 +169,8 @@ impl Walk<'_> {
                 Err(StorageError::NotFound)
                     if self.selector.kind == SourceKind::Own || self.selector.has_dated_folder =>
                 {
-                    self.findings.is_source_missing = true
+                    self.findings.is_source_missing = true;
+                    self.findings.snapshot.add(&folder, FolderDigest::MISSING);
                 }
                 Err(StorageError::NotFound) => {
                     let base = match self.selector.root.as_str() {
@@ -266,6 +273,7 @@ impl Walk<'_> {
             _ => (Vec::new(), Some(selector.tree.list(folder).await?)),
         };
 
+        let mut digest = FolderDigest::EMPTY;
         loop {
             self.entries += batch.len();
             if self.entries > MAX_ENTRIES {
@@ -275,6 +283,7 @@ impl Walk<'_> {
             }
 
             for entry in batch {
+                digest.add(&entry.name, &entry.attributes);
                 if let Some(path) = child(folder, &entry.name)
                     && !entry.attributes.is_reservation()
                 {
@@ -287,6 +296,7 @@ impl Walk<'_> {
             };
             batch = listing.next(BATCH_ENTRIES).await?;
             if batch.is_empty() {
+                self.findings.snapshot.add(folder, digest);
                 return Ok(listing.unusable_names().to_vec());
             }
 

@@ -6,6 +6,7 @@ mod jobs;
 mod loops;
 mod partner;
 mod pauses;
+mod quiet;
 mod releases;
 mod server;
 mod troubles;
@@ -242,6 +243,7 @@ impl Fixture {
         let node = Arc::new(TransferNode {
             wakeups,
             as2: None,
+            watcher: Arc::default(),
             journal: argosy_events::Journal::default(),
             cluster: "test".to_owned(),
             vfs,
