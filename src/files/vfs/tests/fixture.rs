@@ -229,7 +229,7 @@ impl Fixture {
             return Vec::new();
         };
         accounts
-            .flat_map(|account| std::fs::read_dir(account.unwrap().path()).unwrap())
+            .flat_map(|account| std::fs::read_dir(account.unwrap().path()).into_iter().flatten())
             .map(|file| file.unwrap().path())
             .collect()
     }

@@ -497,6 +497,7 @@ impl Job for ExpectedFileJob {
                     state: Arc::new(lease.clone()),
                     record: Arc::new(record),
                     clock: job.node.clock.clone(),
+                    wakeups: job.wakeups.clone(),
                     holidays: config.holidays.clone(),
                 };
 

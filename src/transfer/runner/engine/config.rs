@@ -235,6 +235,7 @@ impl Config {
             state: run.ledger.clone(),
             record: run.node.record.clone(),
             clock,
+            wakeups: run.node.wakeups.clone(),
             holidays: view.holidays(spec.holidays.as_ref()),
         };
         let regex = spec.source.pattern()?;

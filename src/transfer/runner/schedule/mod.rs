@@ -8,7 +8,6 @@
 pub(crate) mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use argosy_events::Event;
 use argosy_model::catalog::{Calendar, CronSchedule, Transfer, TransferTrigger};
@@ -20,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::select::{Scan, ScanError};
+use crate::wakeups::Wakeups;
 
 const STATE_KEY: &str = "schedule";
 /// The range of the delay after a failed scan, in milliseconds.
@@ -27,8 +27,6 @@ const MIN_RETRY_DELAY: i64 = 1_000;
 const MAX_RETRY_DELAY: i64 = 30_000;
 /// The shortest time between two scans, in milliseconds.
 const MIN_PAUSE: i64 = 50;
-/// The longest sleep, after which a clock that has been set is noticed.
-const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// A failure to read or store replicated state. The job must end.
 pub type StateError = Box<dyn std::error::Error + Send + Sync>;
@@ -52,6 +50,8 @@ pub struct ScheduleContext {
     pub record: Arc<dyn Fn(Event) + Send + Sync>,
     /// The cluster clock.
     pub clock: Clock,
+    /// Notices when that clock is set.
+    pub wakeups: Arc<Wakeups>,
     /// The days without runs and deadlines.
     pub holidays: Calendar,
 }
@@ -63,12 +63,7 @@ impl ScheduleContext {
 
     /// Waits until the cluster clock reaches `time`, or forever.
     pub(crate) async fn sleep_until(&self, time: Option<UnixMillis>) {
-        let Some(time) = time else {
-            return std::future::pending().await;
-        };
-        while let Ok(remaining @ 1..) = u64::try_from(time.0.saturating_sub(self.clock.now().0)) {
-            tokio::time::sleep(Duration::from_millis(remaining).min(MAX_SLEEP)).await;
-        }
+        self.wakeups.sleep_until(time).await;
     }
 }
 

@@ -37,8 +37,12 @@ impl JobState for MemoryJob {
 }
 
 pub(crate) fn context(job: &Arc<MemoryJob>, fixture: &Fixture) -> ScheduleContext {
+    let wakeups = Wakeups::new(Arc::new(Arc::default), fixture.clock.clone());
+    tokio::spawn(wakeups.clone().run(tokio::sync::watch::channel(0).1));
+
     let recorder = job.clone();
     ScheduleContext {
+        wakeups,
         state: job.clone(),
         record: Arc::new(move |event| recorder.events.lock().push(event)),
         clock: fixture.clock.clone(),

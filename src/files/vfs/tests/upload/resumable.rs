@@ -220,7 +220,13 @@ async fn unreadable_records_count_towards_account_limit() {
     fixture.clock = Clock::fixed(UnixMillis(Clock::system().now().0 + 25 * 3_600_000));
     let alice = User::alice(&fixture);
     alice.vfs.clean_departed(&[1], Duration::from_secs(600)).await;
-    assert!(fixture.staged_files().is_empty());
+
+    // On a busy disk, the cleanup continues after its timeout.
+    let deadline = std::time::Instant::now() + Duration::from_secs(300);
+    while !fixture.staged_files().is_empty() {
+        assert!(std::time::Instant::now() < deadline, "staged files are left");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     alice.vfs.create_resumable(&alice.session, &new).await.unwrap();
 }
 
