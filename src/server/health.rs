@@ -6,6 +6,7 @@ use argosy_events::metrics::Samples;
 use argosy_model::catalog::{Kind, ObjectKey, View};
 use argosy_model::health::{Finding, NodeFailure, Readiness};
 use argosy_node::enforcement::EnforcementReport;
+use argosy_node::jobs::scheduler::Capability;
 
 use crate::components::Components;
 use crate::{metrics, object_stores, ready};
@@ -38,9 +39,6 @@ impl Components {
         }));
 
         let sessions = self.registry.count();
-        let view = self.node.view();
-        let refuses_jobs = self.node.status().health.not_ready.is_some()
-            || ready::journal_refusal(&view, &self.node.journal).is_some();
         let gateways_revision = self.gateways.revision();
         let gateways = self.gateways.reports();
 
@@ -57,13 +55,24 @@ impl Components {
             storages_revision: Some(storages_revision),
             outdated_uploads: self.vfs.outdated_uploads(),
             drained: self.drain.is_drained(),
-            refuses_jobs,
-            unusable: self.unusable_objects(&view),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sessions,
             clock_offset_seconds: self.clocks.offset_millis() / 1000,
             runs_scripts: self.scanners.runs_scripts(),
             resources: *self.resources.borrow(),
+        }
+    }
+
+    /// Returns what this node tells the scheduler of jobs.
+    pub fn job_capability(&self) -> Capability {
+        let view = self.node.view();
+        let refuses_jobs = self.drain.is_drained()
+            || self.node.status().health.not_ready.is_some()
+            || ready::journal_refusal(&view, &self.node.journal).is_some();
+
+        Capability {
+            refuses_jobs,
+            unusable: self.unusable_objects(&view),
         }
     }
 

@@ -6,6 +6,7 @@ use argosy_cluster::{NodeId, PeerService, PeerServiceError, RejectedJoin};
 use argosy_events::{Event, Journal};
 use argosy_net::LogLimiter;
 use argosy_node::enforcement;
+use argosy_node::jobs::scheduler::CAPABILITY;
 use argosy_node::peers::PeerRouter;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -39,6 +40,7 @@ impl PeerEndpoint {
     pub fn serve(&self, mut router: PeerRouter, cx: &Components) {
         let reporting = cx.clone();
         enforcement::add_route(&mut router, Arc::new(move || reporting.report()));
+        router.add(CAPABILITY, cx, |cx, _, ()| async move { Ok(cx.job_capability()) });
         argosy_alerts::add_route(&mut router, &cx.transfers);
         argosy_auth::lockout::leader::add_route(&mut router, &cx.node);
         argosy_protocol_core::account_sessions::add_routes(&mut router, &cx.node, &cx.registry);

@@ -315,7 +315,7 @@ fn acme_keeps_backoff_and_account_after_losing_the_lease_holder() {
     let survivor = (holder + 1) % 3;
     cluster.nodes[holder].kill();
     eventually("the lease moves", ORDER_TIMEOUT, || {
-        let has_started = |node: usize| node != holder && cluster.nodes[node].log_text().contains("job started");
+        let has_started = |node: usize| node != holder && cluster.nodes[node].log_text().contains("jobs started");
         (0..3)
             .any(has_started)
             .then_some(())

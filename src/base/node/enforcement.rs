@@ -1,11 +1,10 @@
 //! What a member reports about itself: the revision that it has enforced, and its problems.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::ObjectKey;
 use argosy_model::health::{GatewayReport, NodeFailure, NodeResources, StorageReport};
 use argosy_model::ids::Name;
 use serde::{Deserialize, Serialize};
@@ -64,12 +63,6 @@ pub struct EnforcementReport {
     /// Whether the node is drained, so that the leader moves its leases to other nodes.
     #[serde(default)]
     pub drained: bool,
-    /// Whether a fault of the node keeps it from running any job.
-    #[serde(default)]
-    pub refuses_jobs: bool,
-    /// The storages, scanners and scripts that the node cannot use, so that the leader moves the jobs that need them.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub unusable: BTreeSet<ObjectKey>,
     /// The version of Argosy.
     #[serde(default)]
     pub version: String,

@@ -11,7 +11,7 @@ use argosy_model::catalog::{
 use crate::{NodeHandle, local_user};
 
 /// A failure to commit a change.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum CommitError {
     /// The catalog rejected the change.
     #[error(transparent)]

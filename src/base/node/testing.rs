@@ -20,7 +20,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-use crate::jobs::{JobContext, Lease};
+use crate::jobs::Lease;
+use crate::jobs::batch::Batcher;
 use crate::peers::PeerRouter;
 use crate::{ClusterHandle, NodeHandle};
 
@@ -35,11 +36,8 @@ pub async fn lease(node: &NodeHandle, job: JobId) -> Lease {
         node: Some(node.id()),
     };
     let token = node.commit_operations(vec![assign], Duration::ZERO).await.unwrap();
-    let context = JobContext {
-        node: node.clone(),
-        kinds: Vec::new(),
-    };
-    Lease::acquire(&context, &job, token).await.unwrap()
+    let batcher = Batcher::spawn(node.clone());
+    Lease::acquire(node, &batcher, &job, token).await.unwrap()
 }
 
 /// The state machine of a [`FakeCluster`], as a trait object.

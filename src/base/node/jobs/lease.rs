@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use argosy_cluster::{ReadError, RowQuery};
 use argosy_model::catalog::{JobId, OperationalOp, Transaction};
@@ -10,11 +9,10 @@ use argosy_util::text::truncate;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::JobContext;
+use super::COMMIT_TIMEOUT;
+use super::batch::Batcher;
 use crate::{CommitError, NodeHandle};
 
-/// Timeout for committing a change and applying it on this node.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of characters of a job's error that are recorded.
 const MAX_ERROR_CHARS: usize = 500;
 
@@ -34,7 +32,8 @@ pub enum LeaseError {
 /// This node's right to run one job. Each run has its own fencing token.
 #[derive(Clone)]
 pub struct Lease {
-    context: JobContext,
+    node: NodeHandle,
+    batcher: Batcher,
     job: JobId,
     token: u64,
     /// Whether the job has reported its own health during this run.
@@ -44,15 +43,21 @@ pub struct Lease {
 impl Lease {
     /// Replaces `token` with a new one, which fences off earlier runs on this node too. It also proves that there is a
     /// quorum, and that this node has applied all earlier changes to the job's state.
-    pub(crate) async fn acquire(context: &JobContext, job: &JobId, token: u64) -> Result<Self, LeaseError> {
+    pub(crate) async fn acquire(
+        node: &NodeHandle,
+        batcher: &Batcher,
+        job: &JobId,
+        token: u64,
+    ) -> Result<Self, LeaseError> {
         let assign = OperationalOp::Assign {
             job: job.clone(),
             token: Some(token),
-            node: Some(context.node.id()),
+            node: Some(node.id()),
         };
         Ok(Self {
-            token: context.commit_operations(vec![assign]).await?,
-            context: context.clone(),
+            token: batcher.commit(job, assign).await?,
+            node: node.clone(),
+            batcher: batcher.clone(),
             job: job.clone(),
             has_reported: Arc::default(),
         })
@@ -65,7 +70,7 @@ impl Lease {
 
     /// Reads the value that this job has stored under `key`.
     pub async fn load<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, LeaseError> {
-        read_state(&self.context.node, &self.job, key).await
+        read_state(&self.node, &self.job, key).await
     }
 
     /// Durably stores `value` under `key`, and returns the revision. The value is not encrypted.
@@ -82,7 +87,7 @@ impl Lease {
             key,
             value,
         });
-        self.context.commit_operations(stores.collect()).await
+        Ok(self.node.commit_operations(stores.collect(), COMMIT_TIMEOUT).await?)
     }
 
     /// Reads up to `limit` keys that start with `prefix`, from the key `from` on, with their JSON. Only an empty result
@@ -95,7 +100,7 @@ impl Lease {
             reverse: false,
         };
         let start = self.job.state_row("").len();
-        let rows = self.context.node.rows(query).await?.into_iter();
+        let rows = self.node.rows(query).await?.into_iter();
         Ok(rows
             .map(|row| {
                 (
@@ -112,7 +117,7 @@ impl Lease {
             job: self.job.clone(),
             token: self.token,
         });
-        Ok(self.context.node.propose(transaction).commit(COMMIT_TIMEOUT).await?)
+        Ok(self.node.propose(transaction).commit(COMMIT_TIMEOUT).await?)
     }
 
     /// Records why the job is failing, or with `None` that it works.
@@ -122,12 +127,12 @@ impl Lease {
     pub async fn report(&self, error: Option<String>) -> Result<(), LeaseError> {
         self.has_reported.store(true, Ordering::Relaxed);
         let error = error.map(|error| truncate(&error, MAX_ERROR_CHARS));
-        let recorded = self.context.node.view().operational.leases.get(&self.job).cloned();
+        let recorded = self.node.view().operational.leases.get(&self.job).cloned();
         if recorded.is_some_and(|lease| lease.error != error) {
             let job = self.job.clone();
             let token = self.token;
             let report = OperationalOp::Report { job, token, error };
-            self.context.commit_operations(vec![report]).await?;
+            self.batcher.commit(&self.job, report).await?;
         }
         Ok(())
     }
@@ -151,10 +156,4 @@ pub async fn read_state<T: DeserializeOwned>(
     };
     let row = node.rows(query).await?.pop().filter(|row| row.key == key);
     Ok(row.map(|row| serde_json::from_slice(&row.value)).transpose()?)
-}
-
-impl JobContext {
-    pub(super) async fn commit_operations(&self, operations: Vec<OperationalOp>) -> Result<u64, LeaseError> {
-        Ok(self.node.commit_operations(operations, COMMIT_TIMEOUT).await?)
-    }
 }

@@ -6,19 +6,25 @@
 //!
 //! A paused process can outlive both limits, so two runs of a job may briefly overlap. Only one of them has the current
 //! fencing token, and the cluster rejects the changes of the other.
+//!
+//! A round of the scheduler or the runner looks only at the jobs that have changed, and leases change in batches. The
+//! leases of one batch get the same token, so a token is unique only within its job.
 
+pub(crate) mod batch;
+mod configured;
 mod lease;
 mod obstacles;
 pub mod runner;
 mod runs;
 pub mod scheduler;
+#[cfg(test)]
+mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::metrics::Samples;
-use argosy_model::catalog::{JobId, ObjectKey, View};
+use argosy_model::catalog::{ObjectKey, View};
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 
@@ -32,6 +38,8 @@ const LEASE_TTL: Duration = Duration::from_secs(5);
 const LEASE_EXPIRY: Duration = Duration::from_secs(7);
 /// Interval at which the leader polls the nodes, and at which a node checks its contact with the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for committing a change and applying it on this node.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a run of a job ended. The message is shown to administrators, so it must not contain a secret.
 pub type JobError = Box<dyn std::error::Error + Send + Sync>;
@@ -45,6 +53,9 @@ pub trait Job: Send + Sync + 'static {
     ///
     /// The state of a job is deleted when its name is no longer listed. To keep the state of a disabled job, list it and
     /// wait in [`run`](Self::run).
+    ///
+    /// It is called again only after a change to an object, a lease, a removal, a migration, the number of folders with
+    /// a quota, or whether there are alerts. Any other input must be added to `ConfiguredJobs::update`.
     fn instances(&self, view: &View) -> Vec<Name>;
 
     /// Returns the objects that the job `name` works for. It runs on a node that can use the storages, scanners and
@@ -66,23 +77,6 @@ pub struct JobContext {
     pub node: NodeHandle,
     /// The kinds of job.
     pub kinds: Vec<Arc<dyn Job>>,
-}
-
-impl JobContext {
-    /// Returns every job that `view` calls for. One that still has the state of a deleted object is left out, so that
-    /// the scheduler removes that state first.
-    fn configured(&self, view: &View) -> BTreeMap<JobId, (Arc<dyn Job>, Name)> {
-        let mut jobs = BTreeMap::new();
-        for kind in &self.kinds {
-            for name in kind.instances(view) {
-                let job = JobId::new(kind.kind(), &name);
-                if !view.operational.leases.get(&job).is_some_and(|lease| lease.is_retired) {
-                    jobs.insert(job, (kind.clone(), name));
-                }
-            }
-        }
-        jobs
-    }
 }
 
 /// Reports the state of the jobs. It is replicated, so every node reports the same values.

@@ -5,31 +5,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use argosy_cluster::NodeId;
 use argosy_model::catalog::{JobId, Kind, ObjectKey, View};
 
-use super::JobContext;
+use super::configured::ConfiguredJobs;
 
-/// For each job and available node, the number of objects that the job needs and the node cannot use. Objects that no
-/// node can use are not counted.
+/// For each job and available node, the number of objects that the job needs and the node cannot use. A job without
+/// obstacles has no entry.
 #[derive(Default)]
 pub(super) struct Obstacles(pub(super) BTreeMap<JobId, BTreeMap<NodeId, usize>>);
 
 impl Obstacles {
-    /// `unusable` holds what each available node has reported.
-    pub(super) fn find(context: &JobContext, view: &View, unusable: &BTreeMap<NodeId, BTreeSet<ObjectKey>>) -> Self {
-        let mut relevant: BTreeSet<_> = unusable.values().flatten().collect();
-        relevant.retain(|object| unusable.values().any(|objects| !objects.contains(*object)));
-        let mut obstacles = Self::default();
-        if relevant.is_empty() {
-            return obstacles;
+    /// Counts the obstacles to the `changed` jobs again. `unusable` has an entry for each available node.
+    pub(super) fn update(
+        &mut self,
+        changed: &BTreeSet<JobId>,
+        jobs: &ConfiguredJobs,
+        view: &View,
+        unusable: &BTreeMap<NodeId, BTreeSet<ObjectKey>>,
+    ) {
+        if unusable.values().all(BTreeSet::is_empty) {
+            self.0.clear();
+            return;
         }
-        for (job, (kind, name)) in context.configured(view) {
-            let mut needed = with_dependencies(view, kind.objects(&name, view));
-            needed.retain(|object| relevant.contains(object));
-            let counts = unusable
+
+        for job in changed {
+            self.0.remove(job);
+            let Some((kind, name)) = jobs.get(job) else {
+                continue;
+            };
+
+            let needed = with_dependencies(view, kind.objects(name, view));
+            let counts: BTreeMap<_, _> = unusable
                 .iter()
-                .map(|(node, objects)| (*node, objects.intersection(&needed).count()));
-            obstacles.0.insert(job, counts.collect());
+                .map(|(node, objects)| (*node, objects.intersection(&needed).count()))
+                .collect();
+            if counts.values().any(|count| *count > 0) {
+                self.0.insert(job.clone(), counts);
+            }
         }
-        obstacles
     }
 
     pub(super) fn count(&self, job: &JobId, node: NodeId) -> usize {

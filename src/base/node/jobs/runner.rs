@@ -10,10 +10,14 @@ use argosy_model::catalog::JobId;
 use argosy_model::ids::Name;
 use argosy_util::backoff;
 use futures_util::FutureExt;
+use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
 
+use super::batch::Batcher;
+use super::configured::ConfiguredJobs;
 use super::{Job, JobContext, LEASE_TTL, Lease, POLL_INTERVAL};
+use crate::NodeHandle;
 
 /// Delay before a failed job is started again. It doubles with each consecutive failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -21,53 +25,126 @@ const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How long a run must last before the failures of earlier runs are forgotten.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
+/// Maximum number of jobs that one log line names.
+const MAX_LOGGED_JOBS: usize = 10;
+
+/// The task that runs a job until it is aborted.
+struct Task {
+    handle: AbortHandle,
+    lease_changed: Arc<Notify>,
+}
 
 /// Starts and stops jobs as their leases change. Dropping the future stops all of them.
 pub async fn run(context: JobContext) {
-    let mut tasks = JoinSet::new();
-    let mut running: BTreeMap<JobId, AbortHandle> = BTreeMap::new();
+    let node = &context.node;
+    let batcher = Batcher::spawn(node.clone());
+    let mut jobs = ConfiguredJobs::new(&context);
+    let mut tasks = JoinSet::<()>::new();
+    let mut running: BTreeMap<JobId, Task> = BTreeMap::new();
+    let mut was_allowed = false;
+
     loop {
-        let view = context.node.view();
+        let view = node.view();
+        let mut changed = jobs.update(&view).jobs;
+
         // A node whose state has diverged, or whose cluster was replaced by a recovery, must not act on that state.
-        let is_current = || context.node.status().health.not_ready.is_none();
-        let may_run = view.operational.pause.is_none() && context.node.leader_contact_age() < LEASE_TTL;
-        let mut held = context.configured(&view);
-        held.retain(|job, _| may_run && held_token(&context, job).is_some() && is_current());
+        let is_allowed = view.operational.pause.is_none()
+            && node.leader_contact_age() < LEASE_TTL
+            && node.status().health.not_ready.is_none();
         drop(view);
 
-        while tasks.try_join_next().is_some() {}
-        running.retain(|job, task| {
-            let keep = held.contains_key(job) && !task.is_finished();
-            if !keep {
-                tracing::info!(%job, "job stopped on this node");
-                task.abort();
-            }
-            keep
-        });
-        for (job, (kind, name)) in held {
-            running.entry(job).or_insert_with_key(|job| {
-                tracing::info!(%job, "job started on this node");
-                let work = run_with_retries(context.clone(), job.clone(), kind, name);
-                tasks.spawn(work.instrument(tracing::info_span!("job", %job)))
-            });
+        let mut has_panicked = false;
+        while let Some(result) = tasks.try_join_next() {
+            has_panicked |= result.is_err_and(|error| error.is_panic());
         }
+        if has_panicked {
+            running.retain(|_, task| !task.handle.is_finished());
+        }
+        if has_panicked || is_allowed != was_allowed {
+            changed.extend(jobs.ids().cloned());
+        }
+        was_allowed = is_allowed;
+
+        let mut started = Vec::new();
+        let mut stopped = Vec::new();
+        for job in changed {
+            let is_held = is_allowed && held_token(node, &job).is_some();
+            let wanted = if is_held { jobs.get(&job) } else { None };
+
+            match (running.get(&job), wanted) {
+                (Some(task), Some(_)) => task.lease_changed.notify_one(),
+                (Some(task), None) => {
+                    task.handle.abort();
+                    running.remove(&job);
+                    stopped.push(job);
+                }
+                (None, Some((kind, name))) => {
+                    let lease_changed = Arc::new(Notify::new());
+                    let work = run_with_retries(
+                        node.clone(),
+                        batcher.clone(),
+                        job.clone(),
+                        kind.clone(),
+                        name.clone(),
+                        lease_changed.clone(),
+                    );
+                    let handle = tasks.spawn(work.instrument(tracing::info_span!("job", %job)));
+                    running.insert(job.clone(), Task { handle, lease_changed });
+                    started.push(job);
+                }
+                (None, None) => {}
+            }
+        }
+
+        if !stopped.is_empty() {
+            let first = first_names(&stopped);
+            tracing::info!(count = stopped.len(), first, "jobs stopped on this node");
+        }
+        if !started.is_empty() {
+            let first = first_names(&started);
+            tracing::info!(count = started.len(), first, "jobs started on this node");
+        }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Returns the token of the job's lease if this node holds it.
-fn held_token(context: &JobContext, job: &JobId) -> Option<u64> {
-    let view = context.node.view();
-    let lease = view.operational.leases.get(job)?;
-    (lease.node == Some(context.node.id())).then_some(lease.token)
+fn first_names(jobs: &[JobId]) -> String {
+    let names: Vec<_> = jobs.iter().take(MAX_LOGGED_JOBS).map(JobId::as_str).collect();
+    names.join(", ")
 }
 
-async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, name: Name) {
+/// Returns the token of the job's lease if this node holds it.
+fn held_token(node: &NodeHandle, job: &JobId) -> Option<u64> {
+    let view = node.view();
+    let lease = view.operational.leases.get(job)?;
+    (lease.node == Some(node.id())).then_some(lease.token)
+}
+
+fn has_error(node: &NodeHandle, job: &JobId) -> bool {
+    let view = node.view();
+    let lease = view.operational.leases.get(job);
+    lease.is_some_and(|lease| lease.error.is_some())
+}
+
+async fn run_with_retries(
+    node: NodeHandle,
+    batcher: Batcher,
+    job: JobId,
+    kind: Arc<dyn Job>,
+    name: Name,
+    lease_changed: Arc<Notify>,
+) {
     let mut failures = 0_u32;
     let mut logged = None;
 
-    while let Some(token) = held_token(&context, &job) {
-        let lease = match Lease::acquire(&context, &job, token).await {
+    loop {
+        let Some(token) = held_token(&node, &job) else {
+            lease_changed.notified().await;
+            continue;
+        };
+
+        let lease = match Lease::acquire(&node, &batcher, &job, token).await {
             Ok(lease) => lease,
             Err(error) => {
                 tracing::debug!(%error, "failed to acquire the lease; will retry");
@@ -78,6 +155,10 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
 
         let work = AssertUnwindSafe(kind.run(name.clone(), lease.clone())).catch_unwind();
         let clear_failures = async {
+            if failures == 0 && !has_error(&node, &job) {
+                return;
+            }
+
             tokio::time::sleep(HEALTHY_AFTER).await;
             failures = 0;
             logged = None;
@@ -88,8 +169,8 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
 
         // The lease can move to another node and back between two polls of `run`.
         let superseded = async {
-            while held_token(&context, &job) == Some(lease.token()) {
-                tokio::time::sleep(POLL_INTERVAL).await;
+            while held_token(&node, &job) == Some(lease.token()) {
+                lease_changed.notified().await;
             }
         };
 
@@ -109,7 +190,7 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
             && logged.as_ref() != Some(&error)
         {
             tracing::error!(error, "job failed; will retry");
-            context.node.journal.record(Event::JobFailed {
+            node.journal.record(Event::JobFailed {
                 job: job.to_string(),
                 reason: error.clone(),
             });

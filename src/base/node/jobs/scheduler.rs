@@ -1,18 +1,25 @@
 //! Assigns the leases of jobs to nodes, and deletes the state of jobs that no longer exist. Acts only on the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use argosy_cluster::{NodeId, RowQuery};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
 use argosy_model::catalog::{JobId, LeaseRecord, ObjectKey, OperationalOp, OperationalState, Transfer};
 use argosy_model::clock::UnixMillis;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
+use super::batch::{commit_current, fence};
+use super::configured::ConfiguredJobs;
 use super::obstacles::Obstacles;
 use super::{JobContext, LEASE_EXPIRY, LeaseError, POLL_INTERVAL};
 use crate::NodeHandle;
-use crate::peers::MemberResponse;
+use crate::peers::{MemberResponse, PeerRoute};
 
+/// Returns whether a member can run jobs. It uses the limit of the waiting routes, so that a burst of other requests
+/// does not make the member appear to have failed.
+pub const CAPABILITY: PeerRoute<(), Capability> = PeerRoute::new("job-capability").waiting();
 /// Timeout for a node's response to a poll.
 const POLL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time for which a node must have been available before running transfers move to it, in milliseconds.
@@ -20,6 +27,17 @@ const REBALANCE_DELAY: i64 = 30_000;
 /// Time for which another node must have been better able to run a job before it moves. The nodes notice a fault that
 /// they share one after the other, and a move interrupts the work.
 const OBSTACLE_DELAY: Duration = Duration::from_secs(10);
+/// Number of removal operations at which a round adds no more, so that the next poll is not delayed for long.
+const MAX_REMOVAL_OPS: usize = 5 * MAX_OPERATIONAL_OPS;
+
+/// What a member tells the scheduler. It is requested twice a second, so it lists only faults.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Capability {
+    /// Whether the node is drained, or a fault keeps it from running any job.
+    pub refuses_jobs: bool,
+    /// The storages, scanners and scripts that the node cannot use, so that the leader moves the jobs that need them.
+    pub unusable: BTreeSet<ObjectKey>,
+}
 
 /// Whether a member can run jobs. A member that has been silent for [`LEASE_EXPIRY`] has no availability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,87 +52,170 @@ enum Availability {
 
 /// Schedules jobs whenever this node is the leader.
 pub async fn run(context: JobContext) {
-    // When each member last responded. A new leader starts afresh, since it cannot know what the previous one saw.
-    let mut last_response = BTreeMap::new();
-    let mut term = 0;
-    let mut available_since = BTreeMap::new();
-    let mut misplaced = Misplaced::default();
+    let node = &context.node;
 
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-
-        let status = context.node.status();
-        let view = context.node.view();
-        let jobs: Vec<_> = context.configured(&view).into_keys().collect();
-        let is_leader = context.node.is_confirmed_leader();
-        let is_active = is_leader && !(jobs.is_empty() && view.operational.leases.is_empty());
-
-        if !is_active || status.term != term {
-            last_response = BTreeMap::new();
-            term = status.term;
-            available_since.clear();
-        }
-        if !is_active {
+        if !node.is_confirmed_leader() {
             continue;
         }
 
-        let Poll { nodes, unusable } = poll(&context.node, &mut last_response).await;
-        let obstacles = Obstacles::find(&context, &view, &unusable);
-        let overdue = misplaced.update(&view.operational, &obstacles, Instant::now());
-
-        let now = context.node.clock.now();
-        available_since = (nodes.iter())
-            .filter(|(_, state)| **state == Availability::Available)
-            .map(|(node, _)| (*node, available_since.get(node).copied().unwrap_or(now)))
-            .collect();
-        let mut assignments = plan(&jobs, &view.operational, &nodes, &obstacles, &overdue);
-        if assignments.is_empty() {
-            assignments.extend(rebalance(&jobs, &view.operational, &available_since, &obstacles, now));
-        }
-
-        if let Err(error) = reconcile(&context, &jobs, &view.operational, &assignments).await {
-            tracing::debug!(%error, "failed to change the leases; will retry");
+        // A new leader starts afresh, since it cannot know what the previous one saw.
+        let term = node.status().term;
+        let mut scheduler = Scheduler::new(&context);
+        while node.is_confirmed_leader() && node.status().term == term {
+            if let Err(error) = scheduler.round(&context).await {
+                tracing::debug!(%error, "failed to change the leases; will retry");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-async fn reconcile(
-    context: &JobContext,
-    jobs: &[JobId],
-    state: &OperationalState,
-    assignments: &[OperationalOp],
-) -> Result<(), LeaseError> {
-    for batch in assignments.chunks(MAX_OPERATIONAL_OPS) {
-        context.commit_operations(batch.to_vec()).await?;
-    }
-    for (job, lease) in state.leases.iter() {
-        // A job of an unknown kind belongs to a newer release.
-        if jobs.binary_search(job).is_err() && context.kinds.iter().any(|kind| kind.kind() == job.kind()) {
-            context
-                .commit_operations(removal_step(context, job, lease).await?)
-                .await?;
+/// What the leader retains between rounds.
+struct Scheduler {
+    jobs: ConfiguredJobs,
+    /// The jobs that the next round must look at. The others are known to need no change.
+    pending: BTreeSet<JobId>,
+    last_poll: Poll,
+    last_response: BTreeMap<NodeId, Instant>,
+    available_since: BTreeMap<NodeId, UnixMillis>,
+    /// The number of nodes that have been available for [`REBALANCE_DELAY`].
+    settled: usize,
+    obstacles: Obstacles,
+    misplaced: Misplaced,
+}
+
+impl Scheduler {
+    fn new(context: &JobContext) -> Self {
+        Self {
+            jobs: ConfiguredJobs::new(context),
+            pending: BTreeSet::new(),
+            last_poll: Poll::default(),
+            last_response: BTreeMap::new(),
+            available_since: BTreeMap::new(),
+            settled: 0,
+            obstacles: Obstacles::default(),
+            misplaced: Misplaced::default(),
         }
+    }
+
+    async fn round(&mut self, context: &JobContext) -> Result<(), LeaseError> {
+        let node = &context.node;
+        let view = node.view();
+        let state = &view.operational;
+
+        let changes = self.jobs.update(&view);
+        self.pending.extend(changes.jobs);
+        if self.jobs.ids().next().is_none() && state.leases.is_empty() {
+            self.last_response.clear();
+            self.available_since.clear();
+            return Ok(());
+        }
+
+        let poll = poll(node, &mut self.last_response).await;
+        let has_obstacles = poll.unusable.values().any(|objects| !objects.is_empty());
+        if poll != self.last_poll || (changes.has_edits && has_obstacles) {
+            self.pending.extend(self.jobs.ids().chain(state.leases.keys()).cloned());
+        }
+
+        self.obstacles.update(&self.pending, &self.jobs, &view, &poll.unusable);
+        let overdue = self
+            .misplaced
+            .update(&self.pending, state, &self.obstacles, Instant::now());
+        self.pending.extend(overdue.iter().cloned());
+        self.last_poll = poll;
+
+        let now = node.clock.now();
+        let has_settled = self.update_availability(now);
+        if self.pending.is_empty() && !has_settled {
+            return Ok(());
+        }
+
+        let pending = std::mem::take(&mut self.pending).into_iter();
+        let (wanted, mut obsolete): (Vec<_>, Vec<_>) = pending.partition(|job| self.jobs.get(job).is_some());
+        // A job of an unknown kind belongs to a newer release.
+        obsolete
+            .retain(|job| state.leases.contains_key(job) && context.kinds.iter().any(|kind| kind.kind() == job.kind()));
+
+        let mut assignments = plan(&wanted, state, &self.last_poll.nodes, &self.obstacles, &overdue);
+        if assignments.is_empty() {
+            assignments = rebalance(state, &self.available_since, &self.obstacles, now);
+        }
+
+        // These stay pending, because their changes can fail.
+        self.pending = assignments
+            .iter()
+            .filter_map(fence)
+            .map(|(job, _)| job.clone())
+            .collect();
+        self.pending.extend(obsolete.iter().cloned());
+        commit(node, &assignments).await?;
+
+        let mut removals = Vec::new();
+        for job in &obsolete {
+            if removals.len() < MAX_REMOVAL_OPS
+                && let Some(lease) = state.leases.get(job)
+            {
+                removals.extend(removal_step(context, job, lease).await?);
+            }
+        }
+        commit(node, &removals).await
+    }
+
+    /// Records since when each node has been available. Returns whether the number of settled nodes has changed.
+    fn update_availability(&mut self, now: UnixMillis) -> bool {
+        let previous = std::mem::take(&mut self.available_since);
+        let mut settled = 0;
+
+        for (node, availability) in &self.last_poll.nodes {
+            if *availability == Availability::Available {
+                let since = previous.get(node).copied().unwrap_or(now);
+                self.available_since.insert(*node, since);
+                settled += usize::from(now.0 - since.0 >= REBALANCE_DELAY);
+            }
+        }
+
+        std::mem::replace(&mut self.settled, settled) != settled
+    }
+}
+
+async fn commit(node: &NodeHandle, operations: &[OperationalOp]) -> Result<(), LeaseError> {
+    for chunk in operations.chunks(MAX_OPERATIONAL_OPS) {
+        let mut batch = chunk.to_vec();
+        commit_current(node, &mut batch, |operation| operation).await?;
     }
     Ok(())
 }
 
-/// Since when another node has been better able to run each job than the holder of its current token.
+/// For each job, the token of its lease and since when another node has been better able to run it than the holder.
 #[derive(Default)]
-struct Misplaced(BTreeMap<(JobId, u64), Instant>);
+struct Misplaced(BTreeMap<JobId, (u64, Instant)>);
 
 impl Misplaced {
-    /// Returns the jobs for which that has lasted for [`OBSTACLE_DELAY`].
-    fn update(&mut self, state: &OperationalState, obstacles: &Obstacles, now: Instant) -> BTreeSet<JobId> {
-        let previous = std::mem::take(&mut self.0);
-        let mut overdue = BTreeSet::new();
-        for (job, lease) in state.leases.iter() {
-            if !lease.node.is_some_and(|holder| obstacles.has_better_node(job, holder)) {
+    /// Checks the `changed` jobs again, and returns all jobs for which that has lasted for [`OBSTACLE_DELAY`].
+    fn update(
+        &mut self,
+        changed: &BTreeSet<JobId>,
+        state: &OperationalState,
+        obstacles: &Obstacles,
+        now: Instant,
+    ) -> BTreeSet<JobId> {
+        for job in changed {
+            let previous = self.0.remove(job);
+            let Some(lease) = state.leases.get(job) else {
                 continue;
+            };
+
+            if lease.node.is_some_and(|holder| obstacles.has_better_node(job, holder)) {
+                let previous = previous.filter(|(token, _)| *token == lease.token);
+                self.0.insert(job.clone(), previous.unwrap_or((lease.token, now)));
             }
-            let key = (job.clone(), lease.token);
-            let since = previous.get(&key).copied().unwrap_or(now);
-            self.0.insert(key, since);
-            if now.duration_since(since) >= OBSTACLE_DELAY {
+        }
+
+        let mut overdue = BTreeSet::new();
+        for (job, (_, since)) in &self.0 {
+            if now.duration_since(*since) >= OBSTACLE_DELAY {
                 overdue.insert(job.clone());
             }
         }
@@ -123,9 +224,10 @@ impl Misplaced {
 }
 
 /// What the members have reported.
+#[derive(Default, PartialEq)]
 struct Poll {
     nodes: BTreeMap<NodeId, Availability>,
-    /// The objects that each available node cannot use.
+    /// The objects that each available node cannot use, except those that none can use.
     unusable: BTreeMap<NodeId, BTreeSet<ObjectKey>>,
 }
 
@@ -133,12 +235,12 @@ async fn poll(node: &NodeHandle, last_response: &mut BTreeMap<NodeId, Instant>) 
     let started = Instant::now();
     let mut nodes = BTreeMap::new();
     let mut unusable = BTreeMap::new();
-    for MemberResponse { id, member, result } in node.member_reports(POLL_TIMEOUT).await {
+    for MemberResponse { id, member, result } in node.call_all(CAPABILITY, &(), POLL_TIMEOUT).await {
         let last_response = last_response.entry(id).or_insert(started);
         let availability = match result.ok() {
             Some(report) => {
                 *last_response = Instant::now();
-                if member.voter && !report.drained && !report.refuses_jobs {
+                if member.voter && !report.refuses_jobs {
                     unusable.insert(id, report.unusable);
                     Availability::Available
                 } else {
@@ -150,6 +252,13 @@ async fn poll(node: &NodeHandle, last_response: &mut BTreeMap<NodeId, Instant>) 
         };
         nodes.insert(id, availability);
     }
+
+    let mut shared: BTreeSet<ObjectKey> = unusable.values().next().cloned().unwrap_or_default();
+    shared.retain(|object| unusable.values().all(|objects| objects.contains(object)));
+    for objects in unusable.values_mut() {
+        objects.retain(|object| !shared.contains(object));
+    }
+
     Poll { nodes, unusable }
 }
 
@@ -199,38 +308,61 @@ fn plan(
     operations
 }
 
-/// Returns the move of one transfer to a node that has returned, if another node has at least two transfers more.
+/// Returns the moves of transfers to nodes that have returned, until no other node has two transfers more.
 ///
 /// A move interrupts the files in flight, so a lease that was assigned while that node was available stays where it is.
 fn rebalance(
-    jobs: &[JobId],
     state: &OperationalState,
     available_since: &BTreeMap<NodeId, UnixMillis>,
     obstacles: &Obstacles,
     now: UnixMillis,
-) -> Option<OperationalOp> {
-    let held_by = |node: NodeId| {
-        let transfers = jobs.iter().filter(|job| job.kind() == Transfer::JOB_KIND);
-        let leases = transfers.filter_map(|job| Some((job, state.leases.get(job)?)));
-        leases.filter(move |(_, lease)| lease.node == Some(node))
-    };
+) -> Vec<OperationalOp> {
+    let mut shares = Vec::new();
+    for (node, since) in available_since {
+        let candidates: Vec<_> = (state.leases.iter())
+            .filter(|(job, lease)| lease.node == Some(*node) && job.kind() == Transfer::JOB_KIND)
+            .collect();
+        shares.push(Share {
+            node: *node,
+            since: *since,
+            count: candidates.len(),
+            candidates: candidates.into_iter(),
+        });
+    }
 
-    let settled = available_since
-        .iter()
-        .filter(|(_, since)| now.0 - since.0 >= REBALANCE_DELAY);
-    let (least, target, since) = settled
-        .map(|(node, since)| (held_by(*node).count(), *node, *since))
-        .min()?;
-    let (most, busiest) = available_since
-        .keys()
-        .map(|node| (held_by(*node).count(), *node))
-        .max()?;
-    let (job, lease) =
-        held_by(busiest).find(|(job, lease)| lease.since < since && !obstacles.has_better_node(job, target))?;
-    (most > least + 1).then(|| OperationalOp::Assign {
+    std::iter::from_fn(|| next_move(&mut shares, obstacles, now)).collect()
+}
+
+/// The transfers of an available node during [`rebalance`].
+struct Share<'a> {
+    node: NodeId,
+    since: UnixMillis,
+    count: usize,
+    /// The leases that have not been considered for a move yet.
+    candidates: std::vec::IntoIter<(&'a JobId, &'a LeaseRecord)>,
+}
+
+/// Moves one transfer from the node that has the most to the settled node that has the fewest.
+fn next_move(shares: &mut [Share<'_>], obstacles: &Obstacles, now: UnixMillis) -> Option<OperationalOp> {
+    shares.sort_by_key(|share| (share.count, share.node));
+    let (busiest, others) = shares.split_last_mut()?;
+    let target = others
+        .iter_mut()
+        .find(|share| now.0 - share.since.0 >= REBALANCE_DELAY)?;
+    if busiest.count <= target.count + 1 {
+        return None;
+    }
+
+    let (job, lease) = busiest
+        .candidates
+        .find(|(job, lease)| lease.since < target.since && !obstacles.has_better_node(job, target.node))?;
+    busiest.count -= 1;
+    target.count += 1;
+
+    Some(OperationalOp::Assign {
         job: job.clone(),
         token: Some(lease.token),
-        node: Some(target),
+        node: Some(target.node),
     })
 }
 
@@ -295,8 +427,9 @@ mod tests {
         let obstacles = Obstacles(jobs.iter().map(|job| (job.clone(), counts.clone().collect())).collect());
         let mut misplaced = Misplaced::default();
         let start = Instant::now();
-        assert!(misplaced.update(&state, &obstacles, start).is_empty());
-        let overdue = misplaced.update(&state, &obstacles, start + OBSTACLE_DELAY);
+        let changed = jobs.iter().cloned().collect();
+        assert!(misplaced.update(&changed, &state, &obstacles, start).is_empty());
+        let overdue = misplaced.update(&BTreeSet::new(), &state, &obstacles, start + OBSTACLE_DELAY);
         let mut holders = holders.to_vec();
         for operation in plan(&jobs, &state, &nodes, &obstacles, &overdue) {
             let OperationalOp::Assign { job, token, node } = operation else {
@@ -313,6 +446,7 @@ mod tests {
         // Node 1 holds every job since time 1, and node 2 has been available since `returned`.
         for (kind, count, returned, now, moves) in [
             (Transfer::JOB_KIND, 5, 2, 2 + REBALANCE_DELAY, 2),
+            (Transfer::JOB_KIND, 3000, 2, 2 + REBALANCE_DELAY, 1500),
             (Transfer::JOB_KIND, 1, 2, 2 + REBALANCE_DELAY, 0),
             (Transfer::JOB_KIND, 5, 2, 1 + REBALANCE_DELAY, 0),
             (Transfer::JOB_KIND, 5, 0, 2 + REBALANCE_DELAY, 0),
@@ -332,13 +466,7 @@ mod tests {
                 state.leases.put(job.clone(), lease(Some(NodeId(1)), 1));
             }
             let nodes = BTreeMap::from([(NodeId(1), UnixMillis(0)), (NodeId(2), UnixMillis(returned))]);
-            let mut moved = 0;
-            while let Some(OperationalOp::Assign { job, node, .. }) =
-                rebalance(&jobs, &state, &nodes, &Obstacles::default(), UnixMillis(now))
-            {
-                state.leases.put(job, lease(node, now));
-                moved += 1;
-            }
+            let moved = rebalance(&state, &nodes, &Obstacles::default(), UnixMillis(now)).len();
             assert_eq!(moved, moves, "{kind} {count} {returned} {now}");
         }
     }

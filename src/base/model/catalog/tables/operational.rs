@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use argosy_state_machine::{Change, CodecError, NodeId};
+use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use super::alerts::{Alert, AlertOp};
@@ -293,6 +294,13 @@ impl OperationalState {
     /// Returns whether the cluster was restored from a backup, and its jobs have not been resumed since.
     pub fn may_be_copy(&self) -> bool {
         self.pause.as_ref().is_some_and(|pause| pause.is_restore)
+    }
+
+    /// Iterates over the jobs whose lease differs in `next`. The cost is proportional to the number of changes.
+    pub fn changed_leases<'a>(&'a self, next: &'a Self) -> impl Iterator<Item = &'a JobId> {
+        self.leases.diff(&next.leases).map(|difference| match difference {
+            DiffItem::Add(job, _) | DiffItem::Update { new: (job, _), .. } | DiffItem::Remove(job, _) => job,
+        })
     }
 
     /// Applies `operation` at log index `revision`, and appends the changed rows to `changes`.
