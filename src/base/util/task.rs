@@ -2,6 +2,7 @@
 
 use std::io;
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 use tracing::{Instrument, Span};
 
@@ -18,6 +19,16 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     tokio::task::spawn_blocking(in_current_span(work))
         .await
         .map_err(io::Error::other)
+}
+
+/// Runs `work`, which may take long, on this thread, while another thread takes over the runtime's other tasks.
+///
+/// Unlike with [`blocking`], `work` can borrow. Outside a runtime with several threads, it is simply called.
+pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current() {
+        Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
 }
 
 /// Wraps `work` so that it runs in the current span on any thread.

@@ -333,7 +333,9 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
                 continue;
             }
 
-            let result = match self.replica().apply(&entry, &mut batch.changes) {
+            // Even a short command can take seconds, during which heartbeats and votes must continue.
+            let applied = argosy_util::task::in_place(|| self.replica().apply(&entry, &mut batch.changes));
+            let result = match applied {
                 Ok(result) => result,
                 Err(error) => return Err(raise_apply_error(&self.fatal, index, &error)),
             };
