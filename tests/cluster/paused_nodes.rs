@@ -13,7 +13,6 @@ fn unknown_outcome_is_not_reported_as_failure() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
     let id = "0000000000000000000000000000abcd";
-    // Unlike a PUT, a DELETE is proposed without a read from the quorum, which would fail first.
     let path = "/api/v1/accounts/unknown";
     cluster.api(0).put(path, &json!({})).assert_ok();
     // For half a second the leader cannot know that it has lost its followers, and still appends entries. After that it

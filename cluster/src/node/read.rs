@@ -14,7 +14,6 @@ use super::lifecycle::Node;
 use super::messages::ReadReplyV1;
 use super::{ClusterStatus, Member, NodeHealth, limits, serve};
 use crate::envelope::wire::Framed;
-use crate::injected_bugs::{self, Bug};
 use crate::raft::{CoreError, Metrics, Role, StateVerdict};
 use crate::transport::Lane;
 use crate::{NodeId, ReadError, StateMachine};
@@ -35,10 +34,6 @@ enum ReadIndexError {
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::linearize`](crate::Cluster::linearize).
     pub(super) async fn linearize(&self, timeout: Duration) -> Result<u64, ReadError> {
-        // A change starts with this read, which would hide the injected bug.
-        if injected_bugs::is_active(Bug::StaleLeaderAcks) && self.core.status().role == Role::Leader {
-            return Ok(self.core.metrics().applied);
-        }
         // One round trip to the leader, and up to two for its heartbeat.
         let deadline = Instant::now() + timeout + self.core.longest_round_trip(self.core.status().voters) * 3;
         let index = self.read_rounds.join(self.request_read_index(deadline).boxed()).await?;

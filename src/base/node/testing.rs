@@ -92,8 +92,14 @@ pub struct FakeCluster {
     pub prune_history_up_to: AtomicU64,
     /// The time since the last contact with a leader.
     pub leader_contact_age: Mutex<Duration>,
-    /// A committed command that this node applies only at its next linearizable read.
+    /// A committed command that this node applies only at its next linearizable read or proposal.
     pub unapplied: Mutex<Option<Command>>,
+    /// The number of linearizable reads so far.
+    pub reads: AtomicU32,
+    /// The number of proposals so far.
+    pub proposals: AtomicU32,
+    /// How many of the next reads and proposals time out.
+    pub timeouts: AtomicU32,
     /// Replaces the view of the catalog.
     views: Option<ViewSource>,
 }
@@ -134,6 +140,9 @@ impl FakeCluster {
             quorum: AtomicBool::new(views.is_none()),
             views,
             unapplied: Mutex::default(),
+            reads: 0.into(),
+            proposals: 0.into(),
+            timeouts: 0.into(),
             leader_contact_age: Mutex::default(),
             lose_outcomes: AtomicBool::new(false),
             lose_quorum_on_removal: AtomicBool::new(false),
@@ -151,6 +160,23 @@ impl FakeCluster {
                 (NodeId(2), member("node-2")),
             ])),
         })
+    }
+
+    fn catch_up(&self) {
+        let unapplied = self.unapplied.lock().take();
+        if let Some(command) = unapplied {
+            self.propose_now(RequestId([0xff; 16]), None, &command).unwrap();
+        }
+    }
+
+    /// Waits for `deadline` and returns `true` if this call is to time out.
+    async fn times_out(&self, deadline: Duration) -> bool {
+        if self.timeouts.load(Ordering::SeqCst) == 0 {
+            return false;
+        }
+        self.timeouts.fetch_sub(1, Ordering::SeqCst);
+        tokio::time::sleep(deadline).await;
+        true
     }
 
     fn propose_now(
@@ -205,9 +231,17 @@ impl ClusterHandle for FakeCluster {
         request: RequestId,
         body_hash: Option<[u8; 32]>,
         command: Command,
-        _deadline: Duration,
+        deadline: Duration,
     ) -> BoxFuture<'_, Result<Committed<Outcome>, ProposeError>> {
-        Box::pin(async move { self.propose_now(request, body_hash, &command) })
+        self.proposals.fetch_add(1, Ordering::SeqCst);
+        self.catch_up();
+        Box::pin(async move {
+            if self.times_out(deadline).await {
+                let reason = "timed out waiting for the commit".to_owned();
+                return Err(ProposeError::OutcomeUnknown { request, reason });
+            }
+            self.propose_now(request, body_hash, &command)
+        })
     }
 
     fn certificates(&self) -> argosy_cluster::ClusterCertificates {
@@ -280,13 +314,11 @@ impl ClusterHandle for FakeCluster {
         })
     }
 
-    fn linearize(&self, _deadline: Duration) -> BoxFuture<'_, Result<u64, ReadError>> {
-        let unapplied = self.unapplied.lock().take();
-        if let Some(command) = unapplied {
-            self.propose_now(RequestId([0xff; 16]), None, &command).unwrap();
-        }
+    fn linearize(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, ReadError>> {
+        self.reads.fetch_add(1, Ordering::SeqCst);
+        self.catch_up();
         Box::pin(async move {
-            if self.quorum.load(Ordering::SeqCst) {
+            if !self.times_out(deadline).await && self.quorum.load(Ordering::SeqCst) {
                 Ok(self.state.lock().1)
             } else {
                 let reason = "no leader is known".to_owned();

@@ -38,6 +38,8 @@ use argosy_node::supervisor::WorkerStatus;
 use argosy_session::Registry;
 use argosy_vfs::AdminFiles;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use self::metrics_cache::MetricsCache;
 use self::routes::accounts::access::AccountFiles;
@@ -114,9 +116,12 @@ pub struct AdminApi {
     access_log: security::access_log::AccessLog,
     pub(crate) doctor_permits: SharedLimit,
     pub(crate) hash_permits: SharedLimit,
+    pub(crate) large_change_permits: SharedLimit,
     pub(crate) review_permits: SharedLimit,
     pub(crate) verification_permits: SharedLimit,
     budgets: security::budgets::Budgets,
+    /// When the catalog last rejected a plan of this node as outdated.
+    last_outdated: Mutex<Option<Instant>>,
 }
 
 impl AdminApi {
@@ -142,9 +147,11 @@ impl AdminApi {
             access_log: security::access_log::AccessLog::default(),
             doctor_permits: SharedLimit::new(limits::MAX_CONCURRENT_DOCTOR_RUNS, 1),
             hash_permits: SharedLimit::new(limits::MAX_CONCURRENT_HASHES, 1),
+            large_change_permits: SharedLimit::new(limits::MAX_CONCURRENT_LARGE_CHANGES, 1),
             review_permits: SharedLimit::new(limits::MAX_CONCURRENT_REVIEWS, 1),
             verification_permits: SharedLimit::new(limits::MAX_CONCURRENT_VERIFICATIONS, 1),
             budgets: security::budgets::Budgets::default(),
+            last_outdated: Mutex::default(),
         })
     }
 

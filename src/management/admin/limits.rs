@@ -25,10 +25,17 @@ pub const CONTENT_DEADLINE: Duration = Duration::from_secs(3600);
 pub const CONTENT_IDLE_DEADLINE: Duration = Duration::from_secs(60);
 /// Maximum size of such an upload, in bytes.
 pub const MAX_CONTENT_BYTES: u64 = 1 << 40;
-/// Time limit for a proposal, after which its outcome is reported as unknown.
+/// Time limit for a proposal, after which its outcome is reported as unknown, unless the cluster is only busy.
 pub const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 /// Time limit for confirming a linearizable read.
 pub const READ_DEADLINE: Duration = Duration::from_secs(2);
+/// Time for which a proposal or a read that has timed out is repeated while the node has a quorum.
+pub const BUSY_DEADLINE: Duration = Duration::from_secs(90);
+/// Maximum size of a request that is planned without a read from the quorum, in bytes. Planning a larger one twice
+/// would cost more than the read.
+pub const MAX_UNCONFIRMED_BODY_BYTES: usize = 64 * 1024;
+/// Time after an outdated plan for which a node reads before it plans, because further conflicts are likely.
+pub const READ_FIRST_PERIOD: Duration = Duration::from_secs(5);
 /// Default time for which clients can rely on the previous cluster CA after a rotation.
 pub const DEFAULT_CA_OVERLAP: Duration = Duration::from_secs(30 * 86_400);
 
@@ -173,6 +180,10 @@ pub const MAX_LISTED_DIFFERENCES: usize = 100;
 pub const MAX_CONFLICT_VALUE_CHARS: usize = 300;
 /// Maximum number of changes whose passwords are hashed concurrently.
 pub const MAX_CONCURRENT_HASHES: usize = 3;
+/// Maximum number of objects in a change that is built without waiting for larger ones.
+pub const MAX_SMALL_CHANGE_OBJECTS: usize = 10;
+/// Maximum number of larger changes that are built concurrently.
+pub const MAX_CONCURRENT_LARGE_CHANGES: usize = 3;
 
 /// Time for redeeming the grant of a single sign-on, which includes typing a code.
 pub const GRANT_LIFETIME: TimeSpan = TimeSpan::mins(3);

@@ -125,6 +125,10 @@ impl StateMachine for Catalog {
 
                 catalog.view.objects_mut(key.kind).store(&object, row);
                 catalog.view.tenant_sizes.set(&key, &object.spec, row.len());
+                catalog
+                    .view
+                    .revision_sums
+                    .replace(key.kind, None, Some(object.revision));
                 catalog.replace_row(&key, Some(row));
             }
         }
@@ -135,7 +139,13 @@ impl StateMachine for Catalog {
     }
 
     fn apply(&mut self, context: ApplyContext, command: &EncodedCommand) -> Applied<Outcome> {
-        let (outcome, changes) = match self.try_apply(context.revision, command) {
+        let transaction = &command.transaction;
+        let result = match transaction.basis {
+            Some(basis) if basis != self.view.basis_of(transaction) => Err(Violation::Outdated.into()),
+            _ => self.try_apply(context.revision, command),
+        };
+
+        let (outcome, changes) = match result {
             Ok(applied) => applied,
             Err(rejection) => (Outcome::Rejected(rejection), Vec::new()),
         };
@@ -260,6 +270,11 @@ impl Catalog {
             author.person.as_ref(),
             command,
         ));
+
+        for (key, put) in &touched {
+            let new = put.as_ref().map(|put| put.object.revision);
+            next.revision_sums.replace(key.kind, self.view.revision_of(key), new);
+        }
 
         let before = std::mem::replace(&mut self.view, next);
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {

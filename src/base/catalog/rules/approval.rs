@@ -30,6 +30,7 @@ pub fn is_required(before: &View, next: &View, command: &Command) -> bool {
         keep_credentials: _,
         // These are not changes that an administrator makes.
         expected: _,
+        basis: _,
         last_used: _,
         approval: _,
         decision: _,

@@ -65,6 +65,10 @@ pub struct Transaction {
     /// Preconditions that must be met before the changes are applied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expected: Vec<(ObjectKey, Precondition)>,
+    /// The [basis](super::View::basis_of) of a change that was planned from a view that no quorum has confirmed. It is
+    /// checked when the change is proposed, and not again when it is reviewed or approved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub basis: Option<u64>,
     /// Objects to create or replace. [`Command::encode`] encodes them separately.
     #[serde(skip)]
     pub puts: Vec<(Name, Spec)>,

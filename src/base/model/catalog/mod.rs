@@ -7,6 +7,7 @@ pub mod actions;
 mod actor_rights;
 mod admin_session;
 mod as2;
+mod basis;
 mod budget;
 pub mod codec;
 pub mod command;
@@ -40,6 +41,7 @@ pub use account_store::Accounts;
 pub use actor_rights::{actor_rights, has_file_content};
 pub use admin_session::{AdminSession, AdminUser};
 pub use as2::*;
+pub use basis::RevisionSums;
 pub use budget::{Budget, TenantSizes, pattern_bytes};
 pub use codec::EncodedCommand;
 pub use command::{

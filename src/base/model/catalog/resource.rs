@@ -323,6 +323,8 @@ macro_rules! registry {
             pub tenant_sizes: $crate::catalog::TenantSizes,
             /// The part of the history that counts towards the budgets of tenants.
             pub tenant_history: $crate::catalog::history::TenantHistory,
+            /// Changes whenever an object does.
+            pub revision_sums: $crate::catalog::RevisionSums,
             /// Recently deleted objects.
             pub deleted: Tombstones,
         }

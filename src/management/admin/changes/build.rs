@@ -154,8 +154,9 @@ fn check_patterns(
         .with_hint("use fewer or simpler patterns, or share them through a group"))
 }
 
-/// Builds objects from JSON against a confirmed view, on a blocking thread. Each is returned with the revision of the
-/// current object, if there is one.
+/// Builds objects from JSON against this node's view, on a blocking thread. Each is returned with the revision of the
+/// current object, if there is one. The route must be [optimistic](crate::request::dispatch::Route::optimistic), or
+/// have confirmed the view.
 ///
 /// With `allow_expired`, expired certificates and CRLs are accepted (see [`ParseContext::valid_at`]).
 pub async fn build(
@@ -188,15 +189,14 @@ pub async fn build_with<T: Send + 'static>(
     allow_expired: bool,
     work: impl FnOnce(Vec<(ObjectKey, DesiredSpec, String)>, &ParseContext<'_>) -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    // A change waits for an election as long as its proposal would.
-    api.node.linearize(limits::PROPOSE_DEADLINE).await.map_err(|error| {
-        Problem::new(
-            ProblemCode::Unavailable,
-            format!("the change was rejected and nothing was changed: {error}"),
-        )
-    })?;
+    // A large change can hold its place for minutes, and must not keep a revocation waiting.
+    let permits = if objects.len() > limits::MAX_SMALL_CHANGE_OBJECTS {
+        &api.large_change_permits
+    } else {
+        &api.hash_permits
+    };
 
-    let permit = api.hash_permits.acquire().await;
+    let permit = permits.acquire().await;
     let worker = api.clone();
     let caller = caller.clone();
     let built = argosy_util::task::blocking(move || {

@@ -13,6 +13,7 @@ pub mod observed;
 pub mod partner_files;
 pub mod partner_folders;
 pub mod plan;
+pub mod planning;
 pub mod prerequisites;
 pub mod propose;
 pub mod retry;

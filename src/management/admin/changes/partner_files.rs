@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use argosy_api::{Problem, ProblemCode};
-use argosy_catalog::Catalog;
 use argosy_model::catalog::tables::removals::{FileRequest, RemovalState};
 use argosy_model::catalog::{Kind, Outcome, Rejection, Rights, Transaction, View, Violation};
 use tokio::time::Instant;
 
 use super::history::ChangedObjects;
+use super::plan;
 use crate::security::authn::Caller;
 use crate::{AdminApi, limits};
 
@@ -99,7 +99,7 @@ pub async fn wait_for_earlier(api: &AdminApi, caller: &Caller, transaction: &Tra
         }
 
         let proposal = api.node.propose(transaction.clone()).by(caller.actor.clone(), None);
-        let outcome = Catalog::dry_run(&view, &proposal.into_command());
+        let outcome = plan::try_on(&view, proposal);
         if !matches!(
             outcome,
             Outcome::Rejected(Rejection::Invalid(Violation::RemovalPending { .. }))

@@ -8,8 +8,10 @@ use argosy_api::Problem;
 use argosy_api::changes::{Action, Changed, Plan, Planned};
 use argosy_catalog::Catalog;
 use argosy_model::catalog::{ApprovalOptions, ObjectKey, Outcome, Transaction, View};
+use argosy_node::Proposal;
 use argosy_review::Change;
 use argosy_util::crypto::sha256;
+use argosy_util::task::in_place;
 use futures_util::FutureExt;
 
 use super::observed::released_files::EnabledPartners;
@@ -39,6 +41,11 @@ pub fn of(view: &View, transaction: &Transaction) -> Plan {
     plan
 }
 
+/// Returns the outcome that `proposal` would have on `view`. That can take seconds, during which other tasks continue.
+pub fn try_on(view: &View, proposal: Proposal<'_>) -> Outcome {
+    in_place(|| Catalog::dry_run(view, &proposal.into_command()))
+}
+
 /// What a transaction would lead to.
 pub struct Preview {
     /// The states before and after it.
@@ -57,12 +64,12 @@ pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transacti
     let view = api.node.view();
     let proposal = api.node.propose(transaction.clone());
     let proposal = proposal.by(caller.actor.clone(), caller.origin.address());
-    let outcome = Catalog::dry_run(&view, &proposal.into_command());
+    let outcome = try_on(&view, proposal);
     if let Outcome::Rejected(rejection) = &outcome {
         return Err(propose::rejection_to_problem(api, caller, rejection, &transaction));
     }
     Ok(Preview {
-        change: Change::new(view, &transaction, caller.tenants())?,
+        change: in_place(|| Change::new(view, &transaction, caller.tenants()))?,
         needs_approval: outcome == Outcome::Requested,
     })
 }
@@ -94,7 +101,7 @@ pub struct Review {
 
 /// Reviews `transaction` without applying it.
 pub async fn review(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Review, Problem> {
-    let mut plan = with_implied_deletes(api, caller, transaction.clone());
+    let mut plan = in_place(|| with_implied_deletes(api, caller, transaction.clone()));
     let folders = PartnerFolders::added_by(&api.node.view(), &transaction);
     let enabled = EnabledPartners::by(&api.node.view(), &transaction);
 

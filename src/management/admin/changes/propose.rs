@@ -11,7 +11,7 @@ use argosy_cluster::{Committed, RequestId};
 use argosy_crypto::gateway::Token;
 use argosy_model::catalog::tables::operational::OperationalOp;
 use argosy_model::catalog::{
-    Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, View, codec, feature_level,
+    Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, View, Violation, codec, feature_level,
 };
 use argosy_util::crypto::{random, sha256};
 use futures_util::FutureExt;
@@ -21,6 +21,7 @@ use super::enforced::EnforcementTarget;
 use super::observed::released_files::EnabledPartners;
 use super::partner_folders::PartnerFolders;
 use super::{enforced, observed, partner_files, plan};
+use crate::request::patience;
 use crate::security::authn::Caller;
 use crate::security::{budgets, tenants};
 use crate::{AdminApi, dto, limits, problem};
@@ -90,15 +91,17 @@ impl RequestFingerprint {
         if attempt == 0 {
             return self;
         }
-        let mut text = self.original_id.0.to_vec();
-        text.extend(attempt.to_be_bytes());
-        let mut id = [0; 16];
-        id.copy_from_slice(&sha256(&text)[..16]);
         Self {
-            id: RequestId(id),
+            id: derive_id(self.original_id, &attempt.to_be_bytes()),
             ..self
         }
     }
+}
+
+fn derive_id(from: RequestId, suffix: &[u8]) -> RequestId {
+    let mut id = [0; 16];
+    id.copy_from_slice(&sha256(&[from.0.as_slice(), suffix].concat())[..16]);
+    RequestId(id)
 }
 
 /// A change to propose, with the options for its response.
@@ -180,6 +183,9 @@ async fn propose(
     will_retry: bool,
 ) -> Result<u64, Problem> {
     transaction.approval = caller.approval.clone();
+    if caller.planning.is_outdated() {
+        request.id = derive_id(request.id, b"planned again");
+    }
 
     check_safety(api, caller, &transaction)
         .await
@@ -193,20 +199,23 @@ async fn propose(
         request.id = random().map(RequestId).map_err(Problem::internal)?;
     }
 
+    transaction.basis = caller.planning.take_basis(&transaction);
+
     let api = api.clone();
     let caller = caller.clone();
     let task = argosy_events::party::spawn(async move {
         let before = api.node.view();
-        let result = api
+        let proposal = api
             .node
             .propose(transaction.clone())
             .by(caller.actor.clone(), caller.origin.address())
-            .for_request(request.id, request.body_hash)
-            .submit(limits::PROPOSE_DEADLINE)
-            .await;
-        let is_stale = |outcome: &Outcome| matches!(outcome, Outcome::Rejected(Rejection::PreconditionFailed { .. }));
-        if !(will_retry && result.as_ref().is_ok_and(|committed| is_stale(&committed.outcome))) {
-            super::events::record_outcome(&api, &caller, &before, &transaction, &result).await;
+            .for_request(request.id, request.body_hash);
+        let result = patience::submit(&api, &proposal).await;
+
+        match result.as_ref().map(|committed| &committed.outcome) {
+            Ok(Outcome::Rejected(Rejection::Invalid(Violation::Outdated))) => caller.planning.set_outdated(),
+            Ok(Outcome::Rejected(Rejection::PreconditionFailed { .. })) if will_retry => {}
+            _ => super::events::record_outcome(&api, &caller, &before, &transaction, &result).await,
         }
 
         match result {
@@ -393,7 +402,7 @@ pub fn rejection_to_problem(
 ) -> Problem {
     let mut problem = problem::from_rejection(&tenants::redact(api, caller, transaction, rejection));
 
-    if let Rejection::Invalid(argosy_model::catalog::Violation::RemovalPending { .. }) = rejection {
+    if let Rejection::Invalid(Violation::RemovalPending { .. }) = rejection {
         return partner_files::explain_delay(&api.node.view(), &caller.rights, problem);
     }
 

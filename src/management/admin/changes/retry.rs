@@ -9,6 +9,7 @@ use argosy_api::changes::Changed;
 use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::{Precondition, Transaction};
 
+use super::planning::confirm_view;
 use super::propose;
 use super::propose::{Change, GeneratedSecret, RequestFingerprint};
 use crate::AdminApi;
@@ -66,7 +67,7 @@ impl Retries {
         let is_stale =
             |problem: &Problem| matches!(problem.code, ProblemCode::PreconditionFailed | ProblemCode::NotFound);
         match propose::commit_and_respond(api, caller, change).await {
-            Err(problem) if will_retry && is_stale(&problem) => None,
+            Err(problem) if will_retry && is_stale(&problem) => confirm_view(api).await.err().map(Err),
             result => Some(result),
         }
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use argosy_api::changes::Changed;
 use argosy_api::operation::{Declaration, Place, Requirement};
-use argosy_api::{Operation, Problem, ProblemCode};
+use argosy_api::options::DryRun;
+use argosy_api::{Operation, Problem, ProblemCode, field};
 use argosy_model::catalog::{Kind, TenantIds, View};
 use axum::Router;
 use axum::body::Body;
@@ -25,7 +26,7 @@ use crate::dto::Secrecy;
 use crate::request::{etag, options};
 use crate::security::authn::{Caller, guard};
 use crate::security::{budgets, tenants};
-use crate::{AdminApi, problem};
+use crate::{AdminApi, limits, problem};
 
 /// The context of an authorized request. It dereferences to the API.
 ///
@@ -120,6 +121,20 @@ impl Call {
 }
 
 impl Call<()> {
+    /// Copies the call, without its content.
+    fn duplicate(&self) -> Self {
+        Self {
+            api: self.api.clone(),
+            caller: (),
+            head: self.head.clone(),
+            body: self.body.clone(),
+            content: Mutex::default(),
+            requirement: self.requirement,
+            declaration: self.declaration,
+            kind: self.kind,
+        }
+    }
+
     fn with_caller<C: Clone + Send + Sync + 'static>(self) -> Result<Call<C>, Problem> {
         let caller = self.head.extensions.get::<C>().cloned();
         Ok(Call {
@@ -141,8 +156,9 @@ type Reply = BoxFuture<'static, Result<Response, Problem>>;
 pub struct Route {
     /// The operation.
     pub declaration: &'static Declaration,
-    handler: Box<dyn Fn(Call<()>, Vec<Value>) -> Reply + Send + Sync>,
+    handler: Arc<dyn Fn(Call<()>, Vec<Value>) -> Reply + Send + Sync>,
     runs_to_completion: bool,
+    is_optimistic: bool,
 }
 
 /// An `async fn(Call<C>, O) -> Result<R, Problem>`.
@@ -162,10 +178,11 @@ where
     fn into_route(self, respond: fn(R) -> Result<Response, Problem>) -> Route {
         Route {
             declaration: O::declaration(),
-            handler: Box::new(move |call, parts| {
+            handler: Arc::new(move |call, parts| {
                 Box::pin(async move { respond(self(call.with_caller()?, O::from_parts(parts)?).await?) })
             }),
             runs_to_completion: false,
+            is_optimistic: false,
         }
     }
 }
@@ -228,6 +245,32 @@ impl Route {
         self
     }
 
+    /// Lets the handler plan from [`Call::view`] without a read from the quorum; see [`crate::changes::planning`].
+    ///
+    /// It may be called again, so it must have no effect until its change is committed. Its plan must depend only on
+    /// what [`View::basis_of`] covers.
+    #[must_use]
+    pub fn optimistic(mut self) -> Self {
+        self.is_optimistic = true;
+        self
+    }
+
+    fn reply_optimistically(&self, call: Call<()>, parts: Vec<Value>) -> Reply {
+        let mut declared = self.declaration.parts.iter().zip(&parts);
+        let is_dry_run =
+            declared.any(|(part, value)| part.place == Place::Query && value[field!(DryRun, dry_run)] == true);
+        let read_first = is_dry_run || call.body.len() > limits::MAX_UNCONFIRMED_BODY_BYTES;
+
+        let handler = self.handler.clone();
+        Box::pin(async move {
+            let caller = call.head.extensions.get::<Caller>();
+            let caller = caller.ok_or_else(|| Problem::internal("the request has no caller"))?;
+
+            let handle = || handler(call.duplicate(), parts.clone());
+            caller.planning.run(&call.api, read_first, handle).await
+        })
+    }
+
     async fn serve(&self, api: Arc<AdminApi>, kind: Option<Kind>, request: Request) -> Result<Response, Problem> {
         let (mut head, mut body) = request.into_parts();
         if let Some(caller) = head.extensions.get_mut::<Caller>() {
@@ -278,7 +321,11 @@ impl Route {
             declaration: self.declaration,
             kind,
         };
-        let reply = (self.handler)(call, parts);
+        let reply = if self.is_optimistic {
+            self.reply_optimistically(call, parts)
+        } else {
+            (self.handler)(call, parts)
+        };
         if self.runs_to_completion {
             run_to_completion(reply).await
         } else {

@@ -7,3 +7,4 @@ pub mod event_stream;
 pub mod extract;
 pub mod list_query;
 pub mod options;
+pub mod patience;

@@ -14,6 +14,7 @@ use argosy_util::crypto::random;
 use http::HeaderMap;
 
 use super::dispatch::Call;
+use super::patience;
 use crate::security::authn::Caller;
 use crate::{AdminApi, limits, problem};
 
@@ -87,8 +88,7 @@ pub async fn read_view(call: &Call, query: &ReadOptions) -> Result<Arc<View>, Pr
 
 async fn wait_for_view(api: &AdminApi, query: &ReadOptions) -> Result<(), Problem> {
     if query.consistency == Consistency::Linearizable {
-        api.node
-            .linearize(limits::READ_DEADLINE)
+        patience::linearize(api, limits::READ_DEADLINE)
             .await
             .map_err(|error| problem::from_read(&error))?;
     }

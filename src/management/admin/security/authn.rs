@@ -31,7 +31,9 @@ use http_body_util::BodyExt;
 use super::budgets::{self, ConnectionPlace};
 use super::session::SESSION_PREFIX;
 use super::{route_authz, session};
+use crate::changes::planning::Planning;
 use crate::request::dispatch::run_to_completion;
+use crate::request::patience;
 use crate::{AdminApi, limits, problem};
 
 /// The service name of the admin API in events and metrics.
@@ -84,6 +86,8 @@ pub struct Caller {
     pub origin: Origin,
     /// What the headers of the request say about its change.
     pub approval: ApprovalOptions,
+    /// Whether that change is planned from a confirmed view.
+    pub planning: Planning,
 }
 
 impl Caller {
@@ -98,6 +102,7 @@ impl Caller {
             rights,
             origin,
             approval,
+            planning: Planning::default(),
         }
     }
 
@@ -198,7 +203,7 @@ impl Caller {
         if matches!(self.actor, Actor::Root { .. }) {
             return Ok(());
         }
-        api.node.linearize(limits::READ_DEADLINE).await.map_err(|error| {
+        patience::linearize(api, limits::READ_DEADLINE).await.map_err(|error| {
             let detail = format!("nothing was done: cannot confirm that {self} is still authorized: {error}");
             Problem::new(ProblemCode::NotConfirmed, detail).with_hint("try another node, or use the local socket")
         })?;

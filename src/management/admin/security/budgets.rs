@@ -11,7 +11,6 @@ use argosy_api::operation::{Declaration, Requirement};
 use argosy_api::transfers::PauseTransfer;
 use argosy_api::usage::CloseSession;
 use argosy_api::{Operation, Problem, ProblemCode};
-use argosy_catalog::Catalog;
 use argosy_events::Allowance;
 use argosy_events::party::{self, Party, SharedLimit, SharedPermit};
 use argosy_model::catalog::tables::shares::ShareOp;
@@ -21,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::authn::Caller;
+use crate::changes::plan;
 use crate::{AdminApi, limits};
 
 /// The duration from which a new ban passes although a budget is used up.
@@ -205,7 +205,7 @@ pub(crate) fn is_exempt(api: &AdminApi, caller: &Caller, transaction: &Transacti
     let succeeds = || {
         let proposal = api.node.propose(transaction.clone());
         let proposal = proposal.by(caller.actor.clone(), caller.origin.address());
-        Catalog::dry_run(&view, &proposal.into_command()) == Outcome::Applied
+        plan::try_on(&view, proposal) == Outcome::Applied
     };
 
     let parts = transaction.puts.len() + transaction.deletes.len() + transaction.operational.len();

@@ -23,6 +23,7 @@ mod reviews;
 mod revocations;
 mod rollbacks;
 mod rotations;
+mod rounds;
 mod safe_changes;
 mod sign_in;
 mod three_way;

@@ -354,6 +354,7 @@ fn command() -> Command {
             replay: None,
             file_requests: Vec::new(),
             keep_credentials: Default::default(),
+            basis: None,
             applied: Vec::new(),
             expected,
             deletes: vec![key(&objects[3])],

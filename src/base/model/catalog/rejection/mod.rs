@@ -218,6 +218,8 @@ pub enum Violation {
     TooManySteps { steps: usize },
     #[error("a usage report must not contain more than {MAX_USAGE_REPORT_ACCOUNTS} accounts")]
     UsageReportTooLarge,
+    #[error("the change was planned from an outdated configuration")]
+    Outdated,
     #[error("a transaction must not contain more than {MAX_EPHEMERAL_OPS} changes to locks or web sessions")]
     TooManyEphemeralOps,
     #[error("a change to the state of a job is too large")]

@@ -237,6 +237,7 @@ impl Violation {
             }
             Self::TooManySteps { steps: _ }
             | Self::UsageReportTooLarge
+            | Self::Outdated
             | Self::TooManyEphemeralOps
             | Self::JobStateTooLarge
             | Self::SingletonName { kind: _ }

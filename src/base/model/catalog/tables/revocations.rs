@@ -95,6 +95,11 @@ impl Revocations {
         self.table.get(key).map_or(&[], |records| records.revoked.as_slice())
     }
 
+    /// Returns the revision of the last change to those records.
+    pub fn revision_of(&self, key: &ObjectKey) -> Option<u64> {
+        self.table.get(key).map(|records| records.revision)
+    }
+
     /// Returns whether the user of `key` has chosen its current password, which follows from who replaced the last one.
     pub fn has_self_chosen_password(&self, key: &ObjectKey) -> bool {
         let last = self.of(key).iter().rfind(|record| record.password.is_some());

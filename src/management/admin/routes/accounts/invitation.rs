@@ -22,7 +22,11 @@ use crate::request::options::{current_view, find_account};
 const DEFAULT_LIFETIME: TimeSpan = TimeSpan::days(7);
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(list_endpoints), change_route(create), change_route(revoke)]
+    vec![
+        route(list_endpoints),
+        change_route(create).optimistic(),
+        change_route(revoke).optimistic(),
+    ]
 }
 
 async fn list_endpoints(call: Call, ListEndpoints { name, query }: ListEndpoints) -> Result<Endpoints, Problem> {
@@ -41,7 +45,7 @@ async fn list_endpoints(call: Call, ListEndpoints { name, query }: ListEndpoints
 
 async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvitation>, Problem> {
     let CreateInvitation { name, write, options } = request;
-    let view = current_view(&call).await?;
+    let view = call.view();
     let account = find_account(&view, &name)?;
     let invitation = PreparedInvitation::new(&call, &view, &account, options)?;
     let invite = |current: &mut Account| {

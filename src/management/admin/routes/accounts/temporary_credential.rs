@@ -27,7 +27,11 @@ use crate::request::options;
 use crate::request::options::{current_view, find_account};
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(list), change_route(create), change_route(remove)]
+    vec![
+        route(list),
+        change_route(create).optimistic(),
+        change_route(remove).optimistic(),
+    ]
 }
 
 async fn list(call: Call, request: ListTemporaryCredentials) -> Result<Credentials, Problem> {
@@ -161,7 +165,7 @@ async fn remove(call: Call, request: DeleteTemporaryCredential) -> Result<Change
     update(&call, &name, &write, &delete).await
 }
 
-/// Applies `edit` to an account, retrying after a concurrent change.
+/// Applies `edit` to an account, retrying after a concurrent change. The route must be optimistic.
 pub(super) async fn update(
     call: &Call,
     name: &Name,
@@ -174,7 +178,7 @@ pub(super) async fn update(
     let mut retries = Retries::new(request, options::wait(options)?, None, limits::MAX_PATCH_ATTEMPTS);
 
     loop {
-        let account = find_account(&*current_view(call).await?, name)?;
+        let account = find_account(&call.view(), name)?;
         let kind = Kind::Account;
         let name = name.clone();
         let mut spec = account.spec.clone();

@@ -9,14 +9,14 @@ use argosy_model::ids::Name;
 
 use crate::changes::propose;
 use crate::request::dispatch::{Call, Route, route};
-use crate::request::options::{current_view, find};
+use crate::request::options::find;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        route(|call, PauseTransfer { name, end }| set_pause(call, Kind::Transfer, name, Some(end))),
-        route(|call, ResumeTransfer { name }| set_pause(call, Kind::Transfer, name, None)),
-        route(|call, PausePartner { name, end }| set_pause(call, Kind::Partner, name, Some(end))),
-        route(|call, ResumePartner { name }| set_pause(call, Kind::Partner, name, None)),
+        route(|call, PauseTransfer { name, end }| set_pause(call, Kind::Transfer, name, Some(end))).optimistic(),
+        route(|call, ResumeTransfer { name }| set_pause(call, Kind::Transfer, name, None)).optimistic(),
+        route(|call, PausePartner { name, end }| set_pause(call, Kind::Partner, name, Some(end))).optimistic(),
+        route(|call, ResumePartner { name }| set_pause(call, Kind::Partner, name, None)).optimistic(),
     ]
 }
 
@@ -33,7 +33,7 @@ async fn set_pause(call: Call, kind: Kind, name: Name, end: Option<PauseEnd>) ->
         return Err(Problem::invalid("until", "must be in the future"));
     }
 
-    let view = current_view(&call).await?;
+    let view = call.view();
     let (mut revision, changed) = if kind == Kind::Partner {
         with_pause(find(&view.partners, &name)?.as_ref(), pause)
     } else {

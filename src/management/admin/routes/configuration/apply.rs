@@ -24,7 +24,7 @@ use crate::request::dispatch::{Call, Route, change_route};
 use crate::request::options;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![change_route(apply)]
+    vec![change_route(apply).optimistic()]
 }
 
 async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem> {

@@ -9,7 +9,6 @@ use argosy_api::approval::{
 use argosy_api::changes::Changed;
 use argosy_api::options::{Consistency, ReadOptions};
 use argosy_api::{Problem, ProblemCode};
-use argosy_catalog::Catalog;
 use argosy_model::catalog::tables::change_requests::ChangeRequest;
 use argosy_model::catalog::{ApprovalOptions, Decision, Kind, ObjectKey, Outcome, Spec, Transaction, Violation};
 use argosy_node::local_user;
@@ -107,7 +106,7 @@ async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Re
             .node
             .propose(decision(id, approves))
             .by(call.caller.actor.clone(), None);
-        let Outcome::Rejected(rejection) = Catalog::dry_run(&view, &proposal.into_command()) else {
+        let Outcome::Rejected(rejection) = plan::try_on(&view, proposal) else {
             return None;
         };
         Some(propose::rejection_to_problem(

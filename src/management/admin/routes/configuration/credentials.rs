@@ -12,10 +12,10 @@ use crate::request::dispatch::{Call, Route, change_route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        change_route(rotate_api_token),
-        change_route(rotate_gateway),
-        change_route(renew_certificate),
-        change_route(request_certificate),
+        change_route(rotate_api_token).optimistic(),
+        change_route(rotate_gateway).optimistic(),
+        change_route(renew_certificate).optimistic(),
+        change_route(request_certificate).optimistic(),
     ]
 }
 

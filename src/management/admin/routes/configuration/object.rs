@@ -28,8 +28,8 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         route(list),
         raw_route(read),
-        change_route(put),
-        change_route(patch),
+        change_route(put).optimistic(),
+        change_route(patch).optimistic(),
         change_route(remove),
     ]
 }

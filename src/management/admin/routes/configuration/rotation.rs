@@ -18,7 +18,7 @@ use crate::request::options::read_view;
 const MAX_USERS: usize = 2000;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(show), change_route(rotate)]
+    vec![route(show), change_route(rotate).optimistic()]
 }
 
 async fn rotate(call: Call, request: RotateKey) -> Result<Changed<Planned>, Problem> {

@@ -79,9 +79,10 @@ async fn view_with(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) ->
 
 /// Returns the current configuration, in which the object has `spec` if that is given.
 async fn draft(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) -> Result<Draft, Problem> {
+    let view = current_view(call).await?;
     let Some(spec) = spec else {
         return Ok(Draft {
-            view: current_view(call).await?,
+            view,
             needs_approval: false,
         });
     };

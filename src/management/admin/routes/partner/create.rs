@@ -21,6 +21,7 @@ use crate::changes::build::{DesiredSpec, add_puts, build};
 use crate::changes::observed::Observation;
 use crate::changes::partner_folders::PartnerFolders;
 use crate::changes::plan;
+use crate::changes::planning::confirm_view;
 use crate::changes::propose::{self, Change};
 use crate::limits;
 use crate::request::dispatch::{Call, Route, change_route, run_to_completion};
@@ -29,7 +30,7 @@ use crate::routes::accounts::invitation::{self, PreparedInvitation};
 use crate::routes::monitoring::diagnostics::run_storage_test;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![change_route(onboard)]
+    vec![change_route(onboard).optimistic()]
 }
 
 async fn onboard(call: Call, request: OnboardPartner) -> Result<Changed<Onboarded>, Problem> {
@@ -38,8 +39,6 @@ async fn onboard(call: Call, request: OnboardPartner) -> Result<Changed<Onboarde
 }
 
 async fn derive_and_create(call: Call, request: OnboardPartner) -> Result<Changed<Onboarded>, Problem> {
-    let confirmed = call.node.linearize(limits::PROPOSE_DEADLINE).await;
-    confirmed.map_err(|error| Problem::new(ProblemCode::Unavailable, format!("nothing was changed: {error}")))?;
     let view = call.view();
     let blueprint = blueprint::derive(&view, &call.caller.rights, &request.name, &request.answers)?;
     let result = create(&call, &view, &request, blueprint).boxed().await;
@@ -314,6 +313,7 @@ async fn verify_server(call: &Call, transaction: &Transaction) -> Result<Storage
     };
 
     // The catalog decides whether the caller may connect there.
+    confirm_view(call).await?;
     let preview = plan::preview(call, &call.caller, transaction.clone()).await?;
     let [_, after] = preview.change.visible();
     let storage = match spec {
