@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use rusqlite::types::{FromSql, FromSqlResult, ToSql, ToSqlOutput, ValueRef};
+use rusqlite::types::{Assign, FromSql, FromSqlResult, ToSql, ValueRef};
 use rusqlite::{Connection, Params, Row};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -38,10 +38,10 @@ impl fmt::Display for Hex {
 }
 
 impl ToSql for Hex {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
+    fn to_sql(&self, target: Assign) -> rusqlite::Result<()> {
         match self {
-            Self::Bytes(bytes) => bytes.to_sql(),
-            Self::Text(text) => text.to_sql(),
+            Self::Bytes(bytes) => bytes.to_sql(target),
+            Self::Text(text) => text.to_sql(target),
         }
     }
 }
