@@ -54,6 +54,9 @@ pub(crate) async fn write_next_markers(
     is_shared: impl Fn(&Object<Storage>) -> bool,
 ) -> bool {
     let view = node.view();
+    if view.storage_keys.values().all(|key| key.spec.is_marked()) {
+        return true;
+    }
 
     let mut attempts = Vec::new();
     for storage in view.storages.values().filter(|storage| needs_markers(storage)) {

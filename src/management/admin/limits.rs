@@ -113,6 +113,8 @@ pub const DEFAULT_PAGE_SIZE: usize = 1_000;
 
 /// Time allowed for creating one of them.
 pub const FOLDER_DEADLINE: Duration = Duration::from_secs(10);
+/// Time allowed for creating the folders of all partners of one change.
+pub const ALL_FOLDERS_DEADLINE: Duration = Duration::from_secs(1800);
 /// Time allowed for looking up the sources of the transfers in a dry run.
 pub const SOURCE_DEADLINE: Duration = Duration::from_secs(5);
 /// Maximum number of changes whose effect on access is computed at the same time.

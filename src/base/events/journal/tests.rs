@@ -412,11 +412,9 @@ fn compression_is_invisible_to_readers_and_survives_a_crash() {
         segments.iter().map(|segment| segment.bytes).sum::<u64>()
     );
 
-    let zcat = std::process::Command::new("zcat")
-        .arg(&segments[0].path)
-        .output()
-        .unwrap();
-    assert!(zcat.status.success() && zcat.stdout == text);
+    let file = std::fs::File::open(&segments[0].path).unwrap();
+    let unzipped = std::io::read_to_string(flate2::read::MultiGzDecoder::new(file)).unwrap();
+    assert!(unzipped.as_bytes() == text);
     assert!(plain[0].read().unwrap() == text);
     assert!(reader.read(3000, usize::MAX).unwrap() == records[10..]);
     for after in [0, 500, 999, 1000, 1999] {

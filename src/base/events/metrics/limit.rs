@@ -232,7 +232,6 @@ mod tests {
 
     use parking_lot::Mutex;
 
-    use super::*;
     use crate::metrics::Metrics;
 
     #[test]

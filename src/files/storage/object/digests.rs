@@ -25,7 +25,7 @@ fn is_passed(prefix: &str, position: &str) -> bool {
 }
 
 /// Returns the longest text with which all keys of `folders` start.
-fn common_prefix(folders: &BTreeMap<String, Progress>) -> String {
+fn shared_prefix(folders: &BTreeMap<String, Progress>) -> String {
     let first = folders.keys().next().map_or("", String::as_str);
     let last = folders.keys().next_back().map_or("", String::as_str);
     let common = first.chars().zip(last.chars()).take_while(|(one, other)| one == other);
@@ -55,7 +55,7 @@ impl Client {
             folders.insert(folder_prefix(key), Progress { digest, subfolder });
         }
 
-        let common = common_prefix(&folders);
+        let common = shared_prefix(&folders);
         let mut position = String::new();
         let mut token: Option<String> = None;
         let mut is_complete = false;

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 
 use argosy_api::findings::FindingCode as Code;
-use argosy_model::catalog::{GrantScope, Kind, ObjectKey, Operation, Spec, StoragePath, Transaction, View};
+use argosy_model::catalog::{
+    GrantScope, Kind, Object, ObjectKey, Operation, Spec, Storage, StoragePath, Transaction, View,
+};
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
-use tokio::time::{Instant, timeout_at};
+use futures_util::{FutureExt, StreamExt, stream};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::observed::Observation;
-use crate::{AdminApi, limits};
+use crate::{AccountFiles, AdminApi, limits};
 
 /// Number of folders that are listed or created at the same time.
 pub const CONCURRENT_FOLDERS: usize = 16;
@@ -94,13 +97,28 @@ impl PartnerFolders {
     }
 
     /// Creates the folders once the change is committed, and returns the failures.
+    ///
+    /// A partner cannot upload without its folder, so the work continues if it takes longer than a request may.
     pub async fn create(&self, api: &AdminApi) -> Vec<String> {
-        let deadline = Instant::now() + limits::FOLDER_DEADLINE;
+        let Some(files) = &api.files else { return Vec::new() };
+        let view = api.node.view();
+        let deadline = Instant::now() + limits::ALL_FOLDERS_DEADLINE;
+
         let mut creations = Vec::new();
         for folder in self.folders.keys() {
-            creations.push(try_to_create(api, folder, deadline));
+            if let Some(storage) = view.storages.get(&folder.storage) {
+                creations.push(try_to_create(files.clone(), storage.clone(), folder.clone(), deadline).boxed());
+            }
         }
-        let results: Vec<_> = stream::iter(creations).buffered(CONCURRENT_FOLDERS).collect().await;
+        if creations.is_empty() {
+            return Vec::new();
+        }
+
+        let task = tokio::spawn(stream::iter(creations).buffered(CONCURRENT_FOLDERS).collect::<Vec<_>>());
+        let Ok(Ok(results)) = timeout(limits::FOLDER_DEADLINE, task).await else {
+            return vec!["the partners' folders are still being created; this node logs any failure".to_owned()];
+        };
+
         let mut failures = Vec::from_iter(results.into_iter().flatten());
         let count = failures.len();
         if count > limits::MAX_WARNINGS {
@@ -122,10 +140,16 @@ pub async fn until<T>(deadline: Instant, request: BoxFuture<'_, io::Result<T>>) 
 }
 
 /// Creates `folder`, and returns the failure if there is one.
-async fn try_to_create(api: &AdminApi, folder: &StoragePath, deadline: Instant) -> Option<String> {
-    let storage = api.node.view().storages.get(&folder.storage)?.clone();
-    let creation = api.files.as_deref()?.create_folder(storage, folder.path.clone());
-    let error = until(deadline, creation).await.err()?;
+async fn try_to_create(
+    files: Arc<dyn AccountFiles>,
+    storage: Arc<Object<Storage>>,
+    folder: StoragePath,
+    deadline: Instant,
+) -> Option<String> {
+    let error = until(deadline, files.create_folder(storage, folder.path.clone()))
+        .await
+        .err()?;
+    tracing::warn!(%folder, %error, "failed to create a partner's folder");
     Some(format!("failed to create the folder {folder}: {error}"))
 }
 
