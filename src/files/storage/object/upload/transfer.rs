@@ -246,7 +246,9 @@ impl Client {
             self.delete(&keys.content).await?;
             self.delete(&keys.guard).await?;
         } else if self.is_coordinated().await? {
-            return tokio::try_join!(self.delete(&keys.content), self.delete(&keys.record)).map(drop);
+            // Wait for both, because a request that is cancelled can still take effect later.
+            let (content, record) = tokio::join!(self.delete(&keys.content), self.delete(&keys.record));
+            return content.and(record);
         }
         self.delete(&keys.record).await
     }
