@@ -555,6 +555,7 @@ CASES = [
     Case("held", Inbound, "held", "released", transfer_with("--require-release true"),
          lambda route: route.remedy("release")),
     Case("paused-transfer", Inbound, "paused", "is paused", pause("transfer"), lambda route: route.remedy("resume")),
+    Case("manual", Inbound, "manual", "only on request", transfer_with("--manual true"), lambda route: route.remedy("run")),
     Case("marker-comes-late", Inbound, "incomplete", ".csv.done", transfer_with(NEEDS_MARKER), send_marker),
     Case("marker-never-comes", Inbound, "incomplete", ".csv.done", transfer_with(NEEDS_MARKER),
          lambda route: route.give_up("delete")),

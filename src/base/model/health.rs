@@ -298,6 +298,8 @@ pub enum RemedyAction {
     Release,
     /// End the pause of the transfer or the partner.
     Resume,
+    /// Start a run of the transfer.
+    Run,
     /// Enable the object.
     Enable,
     /// Dismiss the alert.

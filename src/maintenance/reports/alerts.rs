@@ -147,6 +147,10 @@ impl Wording<'_> {
             Cause::LoginFailed => format!("{} cannot log in", self.actor()),
             Cause::Held => format!("{of_party} {} to be released", verb("waits", "wait")),
             Cause::Paused => format!("{files} {} because {subject} is paused", verb("waits", "wait")),
+            Cause::Manual => format!(
+                "{files} {} because {subject} runs only on request",
+                verb("waits", "wait")
+            ),
             Cause::Uncollected => format!("{} has not collected {files}", self.actor()),
             Cause::Unknown => format!("{} needs attention", capitalize(subject)),
         }
@@ -181,6 +185,7 @@ impl Wording<'_> {
             Cause::LoginFailed => "This ends with the next successful login",
             Cause::Held => "Nothing is sent until an administrator other than the sender releases it",
             Cause::Paused => "Nothing moves until the pause is ended",
+            Cause::Manual => "Nothing moves until you start a run",
             Cause::Uncollected => "This ends with the download",
             Cause::Unknown => "This release does not know what happens next",
         }
@@ -208,6 +213,10 @@ impl Wording<'_> {
             Cause::Paused => {
                 let ObjectKey { kind, name } = &self.alert.subject;
                 vec![self.remedy(RemedyAction::Resume, "Resume", format!("{kind} resume {name}"))]
+            }
+            Cause::Manual => {
+                let name = &self.alert.subject.name;
+                vec![self.remedy(RemedyAction::Run, "Run", format!("transfer run {name}"))]
             }
             Cause::Late | Cause::Infected | Cause::Interrupted | Cause::Unknown => Vec::new(),
         };

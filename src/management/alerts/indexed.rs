@@ -1,4 +1,5 @@
-//! Finds in the audit log what no transfer reports: late files, failed files without a record, and paused files.
+//! Finds in the audit log what no transfer reports: late files, failed files without a record, and files whose
+//! wait has no end time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ pub struct Indexed {
     pub overdue: Vec<DueTime>,
     /// The latest files that have failed.
     pub failed: Vec<TrackedFile>,
-    /// The latest files that wait for a transfer. They are read only while a pause has no end.
+    /// The latest files that wait for a transfer. They are read only while a pause has no end, or a transfer is manual.
     pub waiting: Vec<TrackedFile>,
 }
 
@@ -59,9 +60,11 @@ impl Indexed {
             this.failed = search(index, TrackingState::Failed, Some(now - FAILURE_PERIOD), failing).await?;
         }
 
-        let paused = pauses.get(view, now).transfers_without_end();
-        if !paused.is_empty() {
-            this.waiting = search(index, TrackingState::Waiting, None, paused).await?;
+        let mut endless = pauses.get(view, now).transfers_without_end();
+        let manual = view.transfers.values().filter(|transfer| transfer.spec.trigger.manual);
+        endless.extend(manual.map(|transfer| transfer.name.clone()));
+        if !endless.is_empty() {
+            this.waiting = search(index, TrackingState::Waiting, None, endless).await?;
         }
 
         Ok(this)
@@ -119,17 +122,23 @@ impl Indexed {
         symptoms
     }
 
-    /// Returns the files that wait for a pause without an end.
-    pub fn paused_files(&self, view: &View, pauses: &Pauses, delay: Duration) -> Vec<Symptom> {
+    /// Returns the files that wait for a pause without an end, or for a manual run.
+    pub fn waiting_files(&self, view: &View, pauses: &Pauses, delay: Duration) -> Vec<Symptom> {
         let mut symptoms = Vec::new();
 
         for file in &self.waiting {
             let mut subjects = BTreeSet::new();
             for (delivery, transfer) in deliveries(view, file, TrackingState::Waiting) {
-                let Some(subject) = pauses.without_end(delivery) else {
-                    continue;
+                // A delivery with a reason has been started, and its transfer reports it.
+                let needs_run = transfer.trigger.manual && delivery.reason.is_none();
+                let (cause, subject) = match pauses.without_end(delivery) {
+                    Some(paused) => (Cause::Paused, paused.clone()),
+                    None if needs_run && !pauses.stops(&delivery.transfer) => {
+                        (Cause::Manual, ObjectKey::new(Kind::Transfer, &delivery.transfer))
+                    }
+                    None => continue,
                 };
-                if view.partner_pausing(transfer).is_some() || !subjects.insert(subject) {
+                if view.partner_pausing(transfer).is_some() || !subjects.insert(subject.clone()) {
                     continue;
                 }
 
@@ -144,7 +153,7 @@ impl Indexed {
                     delay: Some(delay),
                     file: Some(alert_file(file, location)),
                     count: 1,
-                    ..Symptom::new(Cause::Paused, subject.clone(), Message::new(""))
+                    ..Symptom::new(cause, subject, Message::new(""))
                 });
             }
         }

@@ -58,7 +58,7 @@ impl Observations {
         if let Some(indexed) = &self.indexed {
             symptoms.extend(indexed.late_files(view));
             symptoms.extend(indexed.failed_files(view, &self.runs));
-            symptoms.extend(indexed.paused_files(view, pauses, delay));
+            symptoms.extend(indexed.waiting_files(view, pauses, delay));
         }
         if let Some(uploads) = &self.uploads {
             symptoms.extend_from_slice(uploads);
@@ -76,7 +76,7 @@ impl Observations {
 
         match alert.cause {
             Cause::Unknown => true,
-            Cause::Late | Cause::Paused => self.indexed.is_none(),
+            Cause::Late | Cause::Paused | Cause::Manual => self.indexed.is_none(),
             Cause::Misconfigured => self.configuration.as_ref().is_none_or(|all| all.is_unobserved(alert)),
             Cause::Infected | Cause::Refused | Cause::Interrupted | Cause::LoginFailed | Cause::Uncollected => {
                 self.uploads.is_none()

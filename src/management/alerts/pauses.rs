@@ -112,6 +112,11 @@ impl Pauses {
         is_paused || reporters.iter().any(|reporter| self.transfers.contains(reporter))
     }
 
+    /// Returns whether `transfer` is paused as a whole.
+    pub fn stops(&self, transfer: &Name) -> bool {
+        self.transfers.contains(transfer)
+    }
+
     /// Returns the transfers of which at least one destination waits for a pause that has no end time.
     pub fn transfers_without_end(&self) -> BTreeSet<Name> {
         self.endless.keys().cloned().collect()

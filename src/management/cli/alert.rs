@@ -33,6 +33,7 @@ const CAUSES: &[&str] = &[
     "login-failed",
     "held",
     "paused",
+    "manual",
     "uncollected",
 ];
 

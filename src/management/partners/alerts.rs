@@ -220,7 +220,7 @@ pub fn concerns_transfer(alert: &Alert, name: &Name, transfer: &Transfer) -> boo
 pub fn severity(cause: Cause, state: AlertState) -> CheckResult {
     let is_minor = matches!(
         cause,
-        Cause::Held | Cause::Paused | Cause::Uncollected | Cause::LoginFailed | Cause::Infected
+        Cause::Held | Cause::Paused | Cause::Manual | Cause::Uncollected | Cause::LoginFailed | Cause::Infected
     );
 
     if state == AlertState::Open && !is_minor {

@@ -129,6 +129,7 @@ pub(super) fn concerns<'a>(view: &View, id: &'a str, alert: &'a Alert, origins: 
         | Cause::LoginFailed
         | Cause::Held
         | Cause::Paused
+        | Cause::Manual
         | Cause::Unknown => None,
     };
 

@@ -59,6 +59,8 @@ pub enum Cause {
     Held,
     /// Files wait for a pause that has no end time.
     Paused,
+    /// Files wait for a transfer that runs only on request.
+    Manual,
     /// A partner has not downloaded a file.
     Uncollected,
     /// A value of a later release. No node sends it.
@@ -99,6 +101,7 @@ impl Cause {
             Self::LoginFailed => "Partners that cannot log in",
             Self::Held => "Files that wait to be released",
             Self::Paused => "Files that wait for a pause to end",
+            Self::Manual => "Files that wait for a manual run",
             Self::Uncollected => "Files that were not collected",
             Self::Unknown => "Other alerts",
         }

@@ -419,8 +419,11 @@ impl<'a> Explainer<'a> {
             until(&summary, "The next run starts", time)
         } else if spec.trigger.manual {
             let summary = format!("Transfer `{name}` runs only on request");
-            let next = format!("Nothing moves until you run `argosy transfer run {name}`");
-            waiting(summary, next, since)
+            Explanation {
+                cause: Some(Cause::Manual),
+                remedies: vec![remedy(RemedyAction::Run, "Run", pending.transfer_key())],
+                ..waiting(summary, "Nothing moves until you start a run", since)
+            }
         } else if let Some(time) = spec.source.min_age.and_then(|age| ahead(age.0)) {
             until("The file is not old enough", "It is taken", time)
         } else if spec.source.marker.is_some() || spec.has_batches() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use argosy_api::alerts::{AlertFile, AlertSelection, DismissAlerts, Remedy, RetryAlerts};
 use argosy_api::partners::ResumePartner;
-use argosy_api::transfers::{FileSelection, ReleaseFiles, ResumeTransfer, RetryFiles, SkipFiles};
+use argosy_api::transfers::{FileSelection, ReleaseFiles, ResumeTransfer, RetryFiles, RunTransfer, SkipFiles};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::text::{plural, visible};
@@ -59,6 +59,7 @@ async fn act(ctx: Context, Path(action): Path<String>) -> Result {
         "skip" => change_files(&ctx, FileChange::Skip).await?,
         "release" => change_files(&ctx, FileChange::Release).await?,
         "resume" => resume(&ctx).await?,
+        "run" => run(&ctx).await?,
         "enable" => enable(&ctx).await?,
         _ => return Err(Error::not_found()),
     };
@@ -141,6 +142,15 @@ async fn resume(ctx: &Context) -> Result<String> {
     } else {
         ctx.call(ResumeTransfer { name }).await?;
     }
+    Ok(toast)
+}
+
+async fn run(ctx: &Context) -> Result<String> {
+    let name: Name = ctx.form.get("object").parse()?;
+    let toast = format!("Started {}", visible(&name));
+
+    let dry_run = Default::default();
+    ctx.call(RunTransfer { name, dry_run }).await?;
     Ok(toast)
 }
 

@@ -236,6 +236,7 @@ fn on_object(ctx: &Context, explanation: &Explanation, remedy: &Remedy) -> Optio
         RemedyAction::Test => test(ctx, remedy),
         RemedyAction::Retry => on_alert("retry"),
         RemedyAction::Resume if matches!(kind, Kind::Transfer | Kind::Partner) => Some(on_key("resume")),
+        RemedyAction::Run => Some(on_key("run").asking("Send all files that wait for this transfer?")),
         RemedyAction::Enable if ctx.can_write(kind) => Some(on_key("enable")),
         RemedyAction::Dismiss => Some(on_alert("dismiss")?.asking(DISMISS_QUESTION)),
         _ => None,
