@@ -119,6 +119,28 @@ fn administrator_fixes_a_stuck_file_on_an_encrypted_storage() {
 }
 
 #[test]
+fn detour_takes_no_file_to_another_partner() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    for name in ["acme", "bank"] {
+        let spec = json!({"folders": [{"storage": "files", "path": format!("/{name}")}]});
+        let path = format!("/api/v1/partners/{name}?wait=enforced");
+        cluster.api(0).put(&path, &spec).assert_ok();
+    }
+
+    fs::create_dir_all(cluster.path("files/acme")).unwrap();
+    fs::write(cluster.path("files/acme/a.csv"), CONTENT).unwrap();
+    let clerk = Administrator::create(&cluster, "clerk", "--role operator --file-content true");
+
+    clerk.run("file move files:/acme/a.csv files:/own/a.tmp");
+    clerk.assert_refused("file move files:/own/a.tmp files:/bank/a.csv", "does not share files");
+
+    clerk.run("file move files:/own/a.tmp files:/other/b.csv");
+    clerk.assert_refused("file move files:/other/b.csv files:/bank/", "does not share files");
+    clerk.run("file move files:/other/b.csv files:/acme/");
+}
+
+#[test]
 fn files_of_a_bucket_can_be_handled() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::Minio).create_bucket("handled");

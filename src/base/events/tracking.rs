@@ -177,6 +177,10 @@ pub trait Tracker: Send + Sync {
 
     /// Returns the partners that have sent the files `ids`, or the files from which these archives and markers were made.
     async fn sending_partners(&self, ids: Vec<String>) -> Vec<ObjectId>;
+
+    /// Returns the partners out of whose folders an administrator has moved the file that is now `placed`, or `None` if
+    /// the event of that placement does not reach the index within a few seconds.
+    async fn former_owners(&self, placed: &Placement) -> Option<Vec<ObjectId>>;
 }
 
 /// The state of a file, or of its delivery to one destination. The most urgent comes first.

@@ -204,6 +204,8 @@ pub(super) struct FileRow {
     renamed: Option<(Stamp, String, Option<ObjectId>)>,
     /// The administrators who have renamed or moved it, each with the tenant of that event.
     renamed_by: BTreeSet<(String, Option<ObjectId>)>,
+    /// The partners to which it belonged when an administrator moved it.
+    pub former_owners: BTreeSet<ObjectId>,
     sha256: Option<(Stamp, Hex)>,
     /// The downloads, each with the tenant of its event.
     downloads: Vec<(Download, Option<ObjectId>)>,
@@ -336,6 +338,7 @@ impl FileRow {
         {
             keep_max(&mut self.renamed, (stamp, name_of(&file.final_location().path), tenant));
             self.renamed_by.insert((request.requester.actor.clone(), tenant));
+            self.former_owners.extend(recorded.attribution.partner_id);
         }
 
         let Event::FileOperation(operation) = &recorded.event else {

@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::movement::{Movement, movements};
+use super::state::FileRow;
 use super::{FileCursor, FileSearch, Viewer, copies, keys_below, location_key};
 use crate::AuditIndex;
 use crate::search::limits::QUEUE_TIMEOUT;
@@ -42,6 +43,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for which movements accumulate after some have been sent.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long, and at what intervals, the index is asked for an event of another node.
+const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
+const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Number of files on a page for an account.
 const ACCOUNT_PAGE_SIZE: usize = 50;
@@ -334,5 +339,26 @@ impl Tracker for FileTracker {
     async fn sending_partners(&self, ids: Vec<String>) -> Vec<ObjectId> {
         let _ = self.node.journal.wait_until(Stage::Synced).await;
         self.index.sending_partners(ids).await.unwrap_or_default()
+    }
+
+    async fn former_owners(&self, placed: &Placement) -> Option<Vec<ObjectId>> {
+        let _ = self.node.journal.wait_until(Stage::Synced).await;
+        let started = Instant::now();
+
+        while started.elapsed() < INDEX_TIMEOUT {
+            let key = location_key(&placed.copy.location);
+            let id = placed.tracking.id.clone();
+            let row = self.index.read(move |db| match copies::at(db, &key)? {
+                Some(indexed) if indexed.tracking.id == id => FileRow::load(db, &id),
+                _ => Ok(None),
+            });
+
+            if let Some(row) = row.await.ok()? {
+                return Some(Vec::from_iter(row.former_owners));
+            }
+            tokio::time::sleep(INDEX_POLL_INTERVAL).await;
+        }
+
+        None
     }
 }

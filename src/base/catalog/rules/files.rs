@@ -27,8 +27,8 @@ pub enum FileAccess<'a> {
     Move {
         /// Its new location.
         to: &'a StoragePath,
-        /// The partners that have sent it, according to tracking.
-        senders: &'a [ObjectId],
+        /// The partners that have sent it or out of whose folders it was moved, according to tracking.
+        owners: &'a [ObjectId],
     },
 }
 
@@ -86,7 +86,7 @@ pub fn check(
     };
 
     check_reach(view, rights, file)?;
-    let (to, senders) = match access {
+    let (to, owners) = match access {
         FileAccess::Inspect => return Ok(()),
         FileAccess::Content => return check_content(),
         FileAccess::Upload => {
@@ -95,7 +95,7 @@ pub fn check(
             return check_destination(view, file);
         }
         FileAccess::Delete => return check_approval(),
-        FileAccess::Move { to, senders } => (to, senders),
+        FileAccess::Move { to, owners } => (to, owners),
     };
 
     check_reach(view, rights, to)?;
@@ -116,8 +116,8 @@ pub fn check(
         }
     }
 
-    let senders = view.partners.values().filter(|partner| senders.contains(&partner.id));
-    let owners = BTreeSet::from_iter(senders.map(|partner| &partner.name).chain(host).cloned());
+    let owners = view.partners.values().filter(|partner| owners.contains(&partner.id));
+    let owners = BTreeSet::from_iter(owners.map(|partner| &partner.name).chain(host).cloned());
     if !crossing::may_move(view, owners, folder_of(file), folder_of(to)) {
         return Err(FileRefusal::OtherPartner);
     }
@@ -386,7 +386,7 @@ mod tests {
             "deletes" => FileAccess::Delete,
             _ => FileAccess::Move {
                 to: &to,
-                senders: &senders,
+                owners: &senders,
             },
         };
         check(view, &actor, &rights, &location(words[2]), access)

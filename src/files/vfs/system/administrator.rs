@@ -74,17 +74,33 @@ impl AdminFiles {
         Ok(endpoint)
     }
 
-    /// Returns the partners that have sent the file at `location`. Does not access the storage.
-    pub async fn sending_partners(&self, location: &StoragePath) -> Vec<ObjectId> {
+    /// Returns the partners that have sent the file at `location`, or out of whose folders it was moved. Does not access
+    /// the storage.
+    ///
+    /// # Errors
+    /// Fails if the audit log does not have the file's last move yet.
+    pub async fn owners(&self, location: &StoragePath) -> Result<Vec<ObjectId>, VfsError> {
         let Some(tracker) = &self.0.hooks.tracker else {
-            return Vec::new();
+            return Ok(Vec::new());
         };
         let Some(placed) = tracker.find(location).await else {
-            return Vec::new();
+            return Ok(Vec::new());
         };
 
+        let unknown = || {
+            Message::hinted(
+                "the audit log does not say yet whose file it is",
+                "try again in a minute",
+            )
+        };
+        let mut owners = tracker
+            .former_owners(&placed)
+            .await
+            .ok_or_else(|| VfsError::Io(unknown()))?;
+
         let view = (self.0.view)();
-        placed.tracking.sending_partners(&**tracker, &view).await
+        owners.extend(placed.tracking.sending_partners(&**tracker, &view).await);
+        Ok(owners)
     }
 
     /// Returns the attributes of `file`, and adds its size and its identity.

@@ -183,18 +183,18 @@ async fn relocate(call: Call, MoveFile { name, file, to }: MoveFile) -> Result<C
     let mut file = describe(&call, from.clone(), Some(to.clone()));
 
     let result = async {
-        let senders = match &call.admin_files {
-            Some(files) => files.sending_partners(&from).boxed().await,
-            None => Vec::new(),
-        };
+        let failed = |error| to_problem(&format!("move {from} to"), &to, &error);
+        authorize(&call, &file, FileAccess::Inspect).await?;
+
+        let files = admin_files(&call)?;
+        let owners = files.owners(&from).boxed().await.map_err(failed)?;
         let access = FileAccess::Move {
             to: &to,
-            senders: &senders,
+            owners: &owners,
         };
         authorize(&call, &file, access).await?;
 
-        let moved = admin_files(&call)?.relocate(&mut file).boxed().await;
-        moved.map_err(|error| to_problem(&format!("move {from} to"), &to, &error))
+        files.relocate(&mut file).boxed().await.map_err(failed)
     }
     .await;
 

@@ -117,6 +117,10 @@ impl Tracker for Alice {
         None
     }
 
+    async fn former_owners(&self, _: &Placement) -> Option<Vec<argosy_model::catalog::ObjectId>> {
+        None
+    }
+
     async fn sending_partners(&self, _: Vec<String>) -> Vec<argosy_model::catalog::ObjectId> {
         Vec::new()
     }
