@@ -27,6 +27,10 @@ fn repeated_request_creates_a_drop_box_once_and_replaces_nothing() {
     assert!(!first["sheet"].to_string().contains("pays late"));
     assert_eq!(cluster.api(0).post(&path, &answers).json()["exists"], true);
 
+    // The node may have failed before it created the folders.
+    let home = cluster.path("files/partners").join(&partner.name);
+    std::fs::remove_dir(home.join("inbox")).unwrap();
+
     partner.password = first["password"].as_str().unwrap().to_owned();
     let file = partner.write_local_file(&cluster, "order", b"order");
     let login = Login::new(&cluster, &partner, 1).with_password();

@@ -22,6 +22,7 @@ mod file;
 mod handle;
 pub mod limits;
 mod listing;
+mod partner_folders;
 mod permissions;
 mod properties;
 pub mod quota;
@@ -145,6 +146,8 @@ struct Inner {
     next_client: AtomicU64,
     recent_uploads: upload::handover::RecentUploads,
     open_uploads: Arc<upload::open::OpenUploads>,
+    /// The accounts of partners whose folders this node has found.
+    checked_accounts: parking_lot::Mutex<std::collections::BTreeSet<argosy_model::catalog::ObjectId>>,
     confirmed_downloads: handle::after_download::ConfirmedDownloads,
     /// Keeps an account from filling the queue of a scanner.
     scan_permits: argosy_session::permits::AccountPermits,
@@ -212,6 +215,7 @@ impl Vfs {
                 next_client: AtomicU64::new(1),
                 recent_uploads: Default::default(),
                 open_uploads: Arc::default(),
+                checked_accounts: parking_lot::Mutex::default(),
                 confirmed_downloads: Default::default(),
                 scan_permits: Default::default(),
                 tenant_scan_permits: Default::default(),

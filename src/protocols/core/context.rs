@@ -192,7 +192,8 @@ impl ServiceContext {
         };
 
         let start_folder = account.as_ref().map(|account| account.spec.start_folder.clone());
-        let max_account_sessions = account.and_then(|account| account.spec.max_sessions);
+        let max_account_sessions = account.as_ref().and_then(|account| account.spec.max_sessions);
+        let effective_account = account;
         // Use the current limit, because a connection may predate it and can start many sessions.
         let current_limit = view.services.get(service).map(|service| service.spec.max_sessions);
 
@@ -262,6 +263,9 @@ impl ServiceContext {
             },
         );
 
+        if let Some(account) = &effective_account {
+            self.vfs.create_partner_folders(account).await;
+        }
         if let Some(folder) = start_folder.filter(|folder| !folder.is_root()) {
             self.vfs.enter_start_folder(session, folder).await;
         }

@@ -5,9 +5,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use argosy_api::findings::FindingCode as Code;
-use argosy_model::catalog::{
-    GrantScope, Kind, Object, ObjectKey, Operation, Spec, Storage, StoragePath, Transaction, View,
-};
+use argosy_model::catalog::{Kind, Object, ObjectKey, Spec, Storage, StoragePath, Transaction, View};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -43,14 +41,7 @@ impl PartnerFolders {
             match spec {
                 Spec::Account(account) => {
                     let Some(home) = &account.home else { continue };
-                    for grant in &home.grants {
-                        if let GrantScope::Below(path) = &grant.scope
-                            && grant.allow.contains(Operation::List)
-                            && let Some(folder) = home.locate(path)
-                        {
-                            folders.insert(folder, Some(key.clone()));
-                        }
-                    }
+                    folders.extend(home.granted_folders().map(|folder| (folder, Some(key.clone()))));
                 }
                 Spec::Transfer(transfer) => {
                     for output in transfer.outputs() {
@@ -98,7 +89,7 @@ impl PartnerFolders {
 
     /// Creates the folders once the change is committed, and returns the failures.
     ///
-    /// A partner cannot upload without its folder, so the work continues if it takes longer than a request may.
+    /// The work continues if it takes longer than a request may. A partner's login creates what is still missing.
     pub async fn create(&self, api: &AdminApi) -> Vec<String> {
         let Some(files) = &api.files else { return Vec::new() };
         let view = api.node.view();

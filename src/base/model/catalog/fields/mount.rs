@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::pattern::{PatternError, Scope, Syntax};
-use super::{AfterDownload, Operations, Pattern, Quota, Ref};
+use super::{AfterDownload, Operation, Operations, Pattern, Quota, Ref};
 use crate::catalog::limits::MAX_GRANTS;
 use crate::catalog::{FieldError, Scanner, Storage, StoragePath};
 use crate::ids::Name;
@@ -64,6 +64,14 @@ impl Mount {
             self.storage.name(),
             &path.rebase(&self.path, &self.folder)?,
         ))
+    }
+
+    /// Iterates over the folders that a grant names and allows to be listed, such as a partner's inbox.
+    pub fn granted_folders(&self) -> impl Iterator<Item = StoragePath> {
+        self.grants.iter().filter_map(|grant| match &grant.scope {
+            GrantScope::Below(path) if grant.allow.contains(Operation::List) => self.locate(path),
+            _ => None,
+        })
     }
 
     /// Returns whether the folder contains [`USERNAME_PLACEHOLDER`].
