@@ -197,6 +197,7 @@ fn job_context(cx: Components) -> JobContext {
             index: cx.index.clone(),
             wakeups: cx.wakeups,
             vfs: vfs.clone(),
+            search_turn: Arc::default(),
         }),
         Arc::new(ReportJob {
             node: node.clone(),

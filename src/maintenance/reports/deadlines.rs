@@ -116,6 +116,17 @@ pub async fn list(
     Ok(DueTimes { deadlines, gaps })
 }
 
+/// Returns `view` with only the expected files `names`, so that the schedules of the others are not evaluated.
+pub fn narrow<'a>(view: &View, names: impl IntoIterator<Item = &'a Name>) -> View {
+    let mut narrowed = view.clone();
+    narrowed.expected_files = Default::default();
+
+    for expected in names.into_iter().filter_map(|name| view.expected_files.get(name)) {
+        narrowed.expected_files.insert(expected.name.clone(), expected.clone());
+    }
+    narrowed
+}
+
 /// Keeps the due times that `filter` selects.
 pub fn retain(times: &mut Vec<DueTime>, filter: &AccountFilter, view: &View) {
     times.retain(|due| filter.accepts(due.account.as_ref().map_or("", Name::as_str)));

@@ -28,8 +28,9 @@ pub const CLOSE_SESSION: PeerRoute<(SessionId, Option<TenantSet>), bool> = PeerR
 pub const TRAFFIC: PeerRoute<(), Minutes> = PeerRoute::new("traffic");
 /// Changes or reports the drain state.
 pub const DRAIN: PeerRoute<DrainRequest, DrainProgress> = PeerRoute::new("drain").waiting();
-/// Reports on the transfers whose leases the member holds.
-pub const REPORTS_ROUTE: PeerRoute<(), BTreeMap<Name, TransferReport>> = PeerRoute::new("transfer-reports");
+/// Asks a node about those of the named transfers that it runs, or with `None` about all of them.
+pub const REPORTS_ROUTE: PeerRoute<Option<Vec<Name>>, BTreeMap<Name, TransferReport>> =
+    PeerRoute::new("transfer-reports");
 /// Has the holder of the named transfer's lease carry out a command.
 pub const COMMAND_ROUTE: PeerRoute<(Name, TransferCommand), Result<TransferReply, TransferError>> =
     PeerRoute::new("transfer-command").waiting();

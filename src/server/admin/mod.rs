@@ -31,11 +31,9 @@ pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
     router.add(DRAIN, &cx.drain, |drain, _, request| async move {
         Ok(drain.handle(request).await?)
     });
-    router.add(
-        REPORTS_ROUTE,
-        &cx.transfers,
-        |runs, _, ()| async move { Ok(runs.reports()) },
-    );
+    router.add(REPORTS_ROUTE, &cx.transfers, |runs, _, names| async move {
+        Ok(runs.reports(names.as_deref()))
+    });
     router.add(COMMAND_ROUTE, &cx.transfers, |runs, _, (name, command)| async move {
         let result = tokio::time::timeout(COMMAND_TIMEOUT, runs.execute(name, command)).await;
         Ok(result.unwrap_or(Err(TransferError::TimedOut)))

@@ -24,6 +24,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use jiff::tz::TimeZone;
 use serde_json::Value;
+use tokio::sync::Mutex;
 
 use super::{Arrival, Deadline, REPLICATION_DELAY, Visitor, WatchedFolder};
 use crate::schedule::{JobState, ScheduleContext, StateError};
@@ -74,6 +75,8 @@ pub struct ExpectedFileJob {
     pub wakeups: Arc<Wakeups>,
     /// The storages.
     pub vfs: Vfs,
+    /// Thousands of files can be due at once. Their searches take turns, so that they leave the index to others.
+    pub search_turn: Arc<Mutex<()>>,
 }
 
 /// An `expected-file` with everything that it refers to.
@@ -201,6 +204,7 @@ impl Config {
 struct Arrivals {
     config: Arc<Config>,
     index: Arc<AuditIndex>,
+    search_turn: Arc<Mutex<()>>,
     views: ViewSource,
     clock: Clock,
     /// Lists the source of the transfer.
@@ -300,8 +304,12 @@ impl Arrivals {
         };
 
         for _ in 0..MAX_PAGES {
+            let turn = self.search_turn.lock().await;
+            let result = self.index.search(search.clone()).await;
+            drop(turn);
+
             // A busy index must not make files count as missing.
-            let Ok(page) = self.index.search(search.clone()).await else {
+            let Ok(page) = result else {
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
@@ -505,6 +513,7 @@ impl Job for ExpectedFileJob {
                 let arrivals = Arc::new(Arrivals {
                     config: config.clone(),
                     index: job.index.clone(),
+                    search_turn: job.search_turn.clone(),
                     views: job.node.views(),
                     clock: job.node.clock.clone(),
                     selector: selector.transpose()?,

@@ -74,7 +74,7 @@ impl Transfers {
     pub fn register_metrics(&self, metrics: &Metrics) {
         let transfers = self.clone();
         metrics.on_scrape("transfers", move |samples| {
-            for (name, report) in transfers.reports() {
+            for (name, report) in transfers.reports(None) {
                 report_metrics(samples, name.as_str(), &report);
             }
         });
@@ -131,9 +131,12 @@ fn report_metrics(samples: &mut Samples, transfer: &str, report: &TransferReport
 }
 
 impl Transfers {
-    /// Reports on every transfer whose lease this node holds, including paused ones. Does not block.
-    pub fn reports(&self) -> BTreeMap<Name, TransferReport> {
-        let runs = self.runs();
+    /// Reports on the transfers whose lease this node holds, including paused ones, or on those among `names`. Does not block.
+    pub fn reports(&self, names: Option<&[Name]>) -> BTreeMap<Name, TransferReport> {
+        let runs = match names {
+            Some(names) => names.iter().filter_map(|name| self.get(name)).collect(),
+            None => self.runs(),
+        };
         runs.iter().map(|run| (run.name().clone(), run.report())).collect()
     }
 

@@ -13,7 +13,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_audit::tracking::{Scope, Topic};
 use argosy_events::Event;
 use argosy_model::catalog::tables::change_requests::Person;
-use argosy_model::catalog::{AdminRole, Kind, Object, Transfer, View};
+use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_node::peers::{CallError, MemberResponse};
@@ -26,6 +26,9 @@ use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::{current_view, find, page_size};
 use crate::routes::alerts;
 use crate::{AdminApi, limits};
+
+/// Number of transfers above which the nodes are asked about all, so that the request stays small.
+const MAX_NAMED_REPORTS: usize = 200;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -105,20 +108,15 @@ fn describe(
     }
 }
 
-/// Asks the nodes about the transfers that the caller may see.
-pub(crate) async fn statuses(call: &Call) -> Vec<TransferStatus> {
-    let names = Vec::from_iter(call.view().transfers.keys().cloned());
-    statuses_of(call, &names).await
-}
-
-/// Like [`statuses`], for the transfers `names`.
+/// Asks the nodes about those of the transfers `names` that the caller may see.
 pub(crate) async fn statuses_of(call: &Call, names: &[Name]) -> Vec<TransferStatus> {
     let view = call.view();
     if names.is_empty() {
         return Vec::new();
     }
 
-    let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
+    let wanted = (names.len() <= MAX_NAMED_REPORTS).then(|| names.to_vec());
+    let nodes = call.node.call_all(REPORTS_ROUTE, &wanted, limits::PEER_DEADLINE).await;
     let mut statuses: Vec<_> = names
         .iter()
         .filter_map(|name| view.transfers.get(name))
@@ -156,6 +154,12 @@ async fn add_history(call: &Call, statuses: &mut [TransferStatus]) -> Option<()>
 
 async fn add_expected_files(call: &Call, statuses: &mut [TransferStatus]) {
     let view = call.view();
+    let keys = statuses
+        .iter()
+        .map(|status| ObjectKey::new(Kind::Transfer, &status.name));
+    let expected = keys.flat_map(|key| view.expected_files.referring_to(&key));
+    let view = deadlines::narrow(&view, expected.map(|expected| &expected.name));
+
     let now = call.node.clock.now();
     let due_times = call
         .try_index(|index| deadlines::of_transfers(index, &view, call.caller.tenants(), now).boxed())
@@ -173,7 +177,8 @@ async fn add_expected_files(call: &Call, statuses: &mut [TransferStatus]) {
 }
 
 async fn status_of_all(call: Call, _: ListTransferStatus) -> Result<TransferStatuses, Problem> {
-    let mut transfers = statuses(&call).await;
+    let names = Vec::from_iter(call.view().transfers.keys().cloned());
+    let mut transfers = statuses_of(&call, &names).await;
     add_history(&call, &mut transfers).await;
     add_expected_files(&call, &mut transfers).await;
     Ok(TransferStatuses { transfers })
@@ -186,7 +191,8 @@ async fn status(call: Call, GetTransferStatus { name }: GetTransferStatus) -> Re
     }
     let view = call.view();
     let transfer = find(&view.transfers, &name)?;
-    let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
+    let wanted = Some(vec![name]);
+    let nodes = call.node.call_all(REPORTS_ROUTE, &wanted, limits::PEER_DEADLINE).await;
     let mut status = describe(&view, &transfer, &nodes, call.caller.rights.role, call.node.clock.now());
     alerts::add_to_transfers(&call, std::slice::from_mut(&mut status));
     add_history(&call, std::slice::from_mut(&mut status)).await;

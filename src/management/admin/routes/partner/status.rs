@@ -13,7 +13,7 @@ use argosy_events::{Allowance, Event, EventType, Record};
 use argosy_model::catalog::{AdminRole, Kind, ObjectId, ObjectKey};
 use argosy_model::clock::UnixMillis;
 use argosy_partners::health::MAX_ENTRIES;
-use argosy_partners::scope::Scope;
+use argosy_partners::scope::{Scope, Scopes};
 use argosy_partners::status::{describe, summarize};
 use argosy_reports::deadlines;
 use argosy_util::task::blocking;
@@ -63,7 +63,9 @@ async fn show(call: Call, GetPartnerStatus { name }: GetPartnerStatus) -> Result
     let gaps = file::gaps(&call).await.unwrap_or_default();
 
     let mut facts = facts::read(&call).boxed().await;
-    for status in transfer::statuses(&call).boxed().await {
+    let scopes = Scopes::find(&facts.view, vec![name.clone()]).by_partner.into_values();
+    let transfers = Vec::from_iter(scopes.flat_map(|scope| scope.transfers.into_keys()));
+    for status in transfer::statuses_of(&call, &transfers).boxed().await {
         facts.transfers.insert(status.name, status.state);
     }
 
@@ -118,12 +120,11 @@ async fn due_times(call: &Call, partner: ObjectId, scope: &Scope) -> Vec<DueTime
         return Vec::new();
     }
 
-    let view = call.view();
+    let view = deadlines::narrow(&call.view(), &scope.expected_files);
     let mut all = call
         .try_index(|index| deadlines::overdue(index, &view, call.caller.tenants()).boxed())
         .await
         .unwrap_or_default();
-    all.retain(|due| scope.expected_files.contains(&due.deadline));
 
     let now = call.node.clock.now();
     let period = now.start_of_day(&view.settings().zone(), 0)..UnixMillis(i64::MAX);
