@@ -245,6 +245,11 @@ impl SftpConnector {
                 result = Ok(answer_prompts(handle, user, password).await?);
             } else if offered.is_empty() && method == MethodKind::None {
                 return Err(closed());
+            } else if offered.is_empty() && handle.is_closed() {
+                // An overloaded server does this too, so it does not show that the credential is wrong.
+                return Err(RemoteError::LoginFailed(Message::new(
+                    "the server closed the connection",
+                )));
             } else {
                 let offered: Vec<&str> = offered.iter().map(Into::into).collect();
                 return Err(RemoteError::LoginRefused(Message::hinted(
