@@ -36,12 +36,13 @@ mod tests;
 pub mod tree;
 mod upload;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use argosy_events::{ArrivalRoute, FileVerb, Journal};
-use argosy_model::catalog::{AgeSource, Operation, View, ViewSource};
+use argosy_model::catalog::{AgeSource, ObjectId, Operation, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
@@ -69,6 +70,7 @@ use handle::rate_limit::RateLimiter;
 pub use listing::Listing;
 pub use listing::latest::LatestListing;
 pub use listing::ls_format::{full_time_line, long_line, owner_name, push_name};
+use parking_lot::Mutex;
 pub use permissions::Permissions;
 pub use quota::{QuotaAccounting, QuotaHold, QuotaStatus};
 use storages::backends::Backends;
@@ -147,7 +149,9 @@ struct Inner {
     recent_uploads: upload::handover::RecentUploads,
     open_uploads: Arc<upload::open::OpenUploads>,
     /// The accounts of partners whose folders this node has found.
-    checked_accounts: parking_lot::Mutex<std::collections::BTreeSet<argosy_model::catalog::ObjectId>>,
+    checked_accounts: Mutex<BTreeSet<ObjectId>>,
+    /// The limit on the scans of each storage that has any in progress.
+    scan_turns: Mutex<BTreeMap<ObjectId, Weak<Semaphore>>>,
     confirmed_downloads: handle::after_download::ConfirmedDownloads,
     /// Keeps an account from filling the queue of a scanner.
     scan_permits: argosy_session::permits::AccountPermits,
@@ -215,7 +219,8 @@ impl Vfs {
                 next_client: AtomicU64::new(1),
                 recent_uploads: Default::default(),
                 open_uploads: Arc::default(),
-                checked_accounts: parking_lot::Mutex::default(),
+                checked_accounts: Mutex::default(),
+                scan_turns: Mutex::default(),
                 confirmed_downloads: Default::default(),
                 scan_permits: Default::default(),
                 tenant_scan_permits: Default::default(),

@@ -5,7 +5,7 @@
 pub(super) mod administrator;
 pub(super) mod endpoint;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use argosy_events::Event;
 use argosy_model::catalog::tables::quota_usage::Amount;
@@ -16,6 +16,7 @@ use argosy_storage::names::is_staging;
 use argosy_storage::{Backend, Caller, File, Folder, FolderDigest, MountedPath, Request, TrustedPolicy};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
+use tokio::sync::Semaphore;
 
 use super::context::{OpContext, check_not_reserved};
 use super::{Attributes, Inner, OpenOptions, Vfs, VfsError};
@@ -23,6 +24,8 @@ use super::{Attributes, Inner, OpenOptions, Vfs, VfsError};
 /// Modes of what a job creates.
 const FILE_MODE: u32 = 0o640;
 const FOLDER_MODE: u32 = 0o750;
+/// Maximum number of folders of one storage that the scans on a node open at the same time.
+const MAX_CONCURRENT_SCANS: usize = 16;
 /// The staging area of all jobs. No account has this key.
 const OWNER: &str = "/system";
 
@@ -151,6 +154,25 @@ impl SystemCaller {
     pub async fn list(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, VfsError> {
         let (backend, request) = self.request(path)?;
         backend.list(&request).await
+    }
+
+    /// Like [`Self::list`], for a scan. Thousands of jobs start one at the same time, as after a failover, so they take turns.
+    pub async fn list_in_turn(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, VfsError> {
+        let turns = self.scan_turns();
+        let _turn = turns.acquire().await;
+        self.list(path).await
+    }
+
+    fn scan_turns(&self) -> Arc<Semaphore> {
+        let mut by_storage = self.inner.scan_turns.lock();
+        if let Some(turns) = by_storage.get(&self.storage.id).and_then(Weak::upgrade) {
+            return turns;
+        }
+
+        let turns = Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS));
+        by_storage.retain(|_, turns| turns.strong_count() > 0);
+        by_storage.insert(self.storage.id, Arc::downgrade(&turns));
+        turns
     }
 
     /// Returns the digests of `folders` as they are stored, in order. See [`Backend::digest_folders`].

@@ -56,10 +56,9 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
 use argosy_vfs::{Endpoint, FileArrival, Vfs};
-use futures_util::FutureExt;
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::Instrument;
@@ -147,6 +146,8 @@ pub struct TransferRun {
     status: Status,
     troubles: Troubles,
     stranded: Stranded,
+    /// Signals that a file has been started.
+    has_work: Notify,
 }
 
 impl TransferRun {
@@ -176,7 +177,7 @@ impl TransferRun {
                 clock: node.clock.clone(),
                 wakeups: node.wakeups.clone(),
                 awaited: Mutex::default(),
-                has_awaited: tokio::sync::Notify::new(),
+                has_awaited: Notify::new(),
             },
             node,
             name,
@@ -192,6 +193,7 @@ impl TransferRun {
             status: Status::default(),
             troubles: Troubles::default(),
             stranded: Stranded::default(),
+            has_work: Notify::new(),
         });
 
         let this = run.clone();
@@ -239,7 +241,7 @@ impl TransferRun {
                 never = self.select_arrivals(&config) => match never {},
                 never = self.remove_orphans(&config, &mut needed) => match never {},
                 never = self.replicate_outages(&mut outages) => match never {},
-                never = self.watch_stranded(&config).boxed() => match never {},
+                never = self.watch_stranded(&config) => match never {},
             }
         }
         Ok(())
@@ -382,6 +384,7 @@ impl TransferRun {
             let is_admitted = self.node.journal.admits_transfer(&self.name);
             while is_admitted && let Some((key, work)) = self.queue.start_next(config) {
                 tasks.spawn(task::run(self.clone(), config.clone(), key, work).in_current_span());
+                self.has_work.notify_one();
             }
             if self.queue.load().working == 0 {
                 self.requests.wake();
@@ -395,10 +398,15 @@ impl TransferRun {
     }
 
     /// Removes the temporary objects of earlier runs that no record refers to. A failure leaves them to the next run.
+    ///
+    /// It waits for the first file, so that a failover does not log in to the server of every idle partner. The file of
+    /// such an object is usually still in the source.
     async fn remove_orphans(&self, config: &Config, needed: &mut Option<Vec<Handle>>) -> Infallible {
         if let Some(handles) = needed.as_ref()
             && !config.spec.paused
         {
+            self.has_work.notified().await;
+
             for spec in config
                 .spec
                 .destinations

@@ -7,6 +7,7 @@ use argosy_api::transfers::FileState;
 use argosy_delivery::Fault;
 use argosy_events::Event;
 use argosy_model::catalog::{StoragePath, TransferDestination, TransferTrigger};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
@@ -75,7 +76,7 @@ impl TransferRun {
             }
 
             let may_scan = config.spec.trigger.is_continuous() || timetable.current_run().is_some();
-            if self.advance_batch(config).await? && may_scan || self.requests.take(Request::Scan) {
+            if self.advance_batch(config).boxed().await? && may_scan || self.requests.take(Request::Scan) {
                 timetable.request_scan();
             }
 
@@ -114,7 +115,7 @@ impl TransferRun {
                 return std::future::pending().await;
             }
 
-            let snapshot = self.scan(config, &mut timetable).await?;
+            let snapshot = self.scan(config, &mut timetable).boxed().await?;
             if config.spec.trigger == TransferTrigger::default() {
                 watch = self.watch_source(config, snapshot);
             }

@@ -15,6 +15,7 @@ use argosy_model::catalog::tables::alerts::{AlertFile, Cause};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::error::Message;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -295,7 +296,8 @@ impl TransferRun {
         };
 
         loop {
-            let wait = watch.round().await;
+            // The future is boxed, so that an idle run has no memory reserved for it.
+            let wait = watch.round().boxed().await;
             tokio::time::sleep(MIN_PAUSE).await;
             tokio::select! {
                 () = self.stranded.has_news.notified() => {}

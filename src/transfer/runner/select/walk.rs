@@ -41,7 +41,7 @@ pub(crate) trait SourceTree: Send + Sync {
 #[async_trait]
 impl SourceTree for SystemCaller {
     async fn list(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, StorageError> {
-        SystemCaller::list(self, path).await
+        self.list_in_turn(path).await
     }
 
     async fn attributes(&self, path: &VirtualPath) -> Result<Attributes, StorageError> {

@@ -62,3 +62,19 @@ async fn quiet_source_is_not_listed_until_another_program_writes_to_it() {
         work.abort();
     }
 }
+
+#[tokio::test]
+async fn start_of_a_transfer_without_files_does_not_list_the_partners_server() {
+    let server = Server::new(Clock::system());
+    let fields = json!({"destinations": [{"storage": "bank", "path": "/in"}]});
+    let mut fixture = Fixture::with_servers(fields, &[("bank", &server, json!({}))], Clock::system());
+
+    let (run, _work) = fixture.start();
+    run_once(&run).await;
+    pass_interval(&fixture.node).await;
+    assert_eq!(server.disk().listings, 0);
+
+    fixture.write("files/in/a", "1");
+    run_once(&run).await;
+    eventually("the search for orphans", || server.disk().listings > 0).await;
+}
