@@ -69,7 +69,12 @@ impl Tracking {
 
     /// Returns the start of the second in which the file got its ID.
     pub fn time(&self) -> Option<UnixMillis> {
-        let seconds = u32::from_str_radix(self.id.get(..8)?, 16).ok()?;
+        Self::time_of(&self.id)
+    }
+
+    /// Like [`time`](Self::time), for the tracking ID `id`.
+    pub fn time_of(id: &str) -> Option<UnixMillis> {
+        let seconds = u32::from_str_radix(id.get(..8)?, 16).ok()?;
         Some(UnixMillis(i64::from(seconds) * 1000))
     }
 
@@ -157,6 +162,10 @@ pub struct Placement {
     pub renamed_from: Option<StoragePath>,
 }
 
+/// The index cannot answer yet, for example because it is being rebuilt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NotIndexed;
+
 /// Knows which file is where. A lookup that fails finds nothing, because no file operation may depend on tracking.
 #[async_trait]
 pub trait Tracker: Send + Sync {
@@ -165,6 +174,13 @@ pub trait Tracker: Send + Sync {
 
     /// Returns the file at `location`.
     async fn find(&self, location: &StoragePath) -> Option<Placement>;
+
+    /// Like [`find`](Self::find), for a decision that depends on who has sent the file. `None` means that no file has been
+    /// recorded there since `since`.
+    ///
+    /// # Errors
+    /// Fails if the index does not have the events of that period within a few seconds.
+    async fn find_since(&self, location: &StoragePath, since: UnixMillis) -> Result<Option<Placement>, NotIndexed>;
 
     /// Returns up to `limit` of the files below `folder`.
     async fn find_below(&self, folder: &StoragePath, limit: usize) -> Vec<Placement>;
@@ -176,11 +192,14 @@ pub trait Tracker: Send + Sync {
     async fn file(&self, id: &str) -> Option<TrackedFile>;
 
     /// Returns the partners that have sent the files `ids`, or the files from which these archives and markers were made.
+    /// While a partner is disabled, it waits until the index can tell.
     async fn sending_partners(&self, ids: Vec<String>) -> Vec<ObjectId>;
 
-    /// Returns the partners out of whose folders an administrator has moved the file that is now `placed`, or `None` if
-    /// the event of that placement does not reach the index within a few seconds.
-    async fn former_owners(&self, placed: &Placement) -> Option<Vec<ObjectId>>;
+    /// Returns the partners out of whose folders an administrator has moved the file that is now `placed`.
+    ///
+    /// # Errors
+    /// Fails if the index does not have the file's events within a few seconds.
+    async fn former_owners(&self, placed: &Placement) -> Result<Vec<ObjectId>, NotIndexed>;
 }
 
 /// The state of a file, or of its delivery to one destination. The most urgent comes first.

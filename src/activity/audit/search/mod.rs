@@ -301,9 +301,29 @@ impl AuditIndex {
         journals.iter().filter_map(describe).collect()
     }
 
+    /// Returns the time from which no event waits for a rebuild. A rebuild can start and advance during a query, so the
+    /// absence of a row means something only according to the values from both before and after it.
+    pub(crate) fn complete_since(&self) -> UnixMillis {
+        let journals = self.store.journals();
+        let positions = self.positions.borrow();
+        let Some(positions) = positions.as_ref() else {
+            return UnixMillis(i64::MAX);
+        };
+
+        let mut since = i64::MIN;
+        for journal in &journals {
+            if let Some(position) = positions.get(journal.id.as_str())
+                && position.backlog(journal) > 0
+            {
+                since = since.max(position.backlog_until.map_or(i64::MAX, |until| until.0 + 1));
+            }
+        }
+        UnixMillis(since)
+    }
+
     /// Refuses a query that cannot report a gap, until a rebuild has indexed the events from `since` on.
     pub(crate) fn check_rebuilt_since(&self, since: UnixMillis) -> Result<(), SearchError> {
-        if self.backlogs_since(since).is_empty() {
+        if self.complete_since() <= since {
             Ok(())
         } else {
             Err(SearchError::NotReady)

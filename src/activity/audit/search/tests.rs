@@ -1,6 +1,7 @@
 //! Tests of the index and of searches, on real journals.
 
 use argosy_events::filter::{Filter, FilterError};
+use argosy_events::tracking::Tracking;
 use argosy_events::{Journal, JournalId, Record};
 use argosy_model::clock::{Clock, UnixMillis};
 use serde_json::{Value, json};
@@ -338,6 +339,14 @@ async fn rebuild_serves_the_latest_events_first_and_names_the_rest() {
     assert!(missing[0].reason.starts_with("10 older events"), "{missing:?}");
     let logins = node.index.latest(crate::tracking::Topic::Login).await;
     assert!(matches!(logins, Err(SearchError::NotReady)));
+
+    // That a file has no row does not mean that no partner has sent it.
+    let senders = |time| {
+        node.index
+            .sending_partners(vec![Tracking::derive(UnixMillis(time), b"").id])
+    };
+    assert!(matches!(senders(NOW - 9 * DAY).await, Err(SearchError::NotReady)));
+    assert_eq!(senders(NOW).await.unwrap(), []);
 
     node.restart();
     node.update().await;

@@ -246,10 +246,18 @@ impl AuditIndex {
     }
 
     /// Returns the partners that have sent the files `ids`, or any file from which they were made.
-    pub(super) async fn sending_partners(self: &Arc<Self>, ids: Vec<String>) -> Result<Vec<ObjectId>, SearchError> {
+    pub(crate) async fn sending_partners(self: &Arc<Self>, ids: Vec<String>) -> Result<Vec<ObjectId>, SearchError> {
         self.wait_until_indexed().await;
-        let partners = self.read(move |db| FileRow::sending_partners(db, ids)).await?;
-        Ok(Vec::from_iter(partners))
+        let complete_since = self.complete_since();
+        let senders = self.read(move |db| FileRow::senders(db, ids)).await?;
+
+        if senders
+            .since
+            .is_some_and(|since| since < complete_since.max(self.complete_since()))
+        {
+            return Err(SearchError::NotReady);
+        }
+        Ok(Vec::from_iter(senders.partners))
     }
 
     /// Returns the file with the tracking ID `id`, if `viewer` may see it.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_events::partners::{PartnerRole, RelatedPartner};
-use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, TrackedFile, TrackingState};
+use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, TrackedFile, Tracking, TrackingState};
 use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
 use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
@@ -139,6 +139,13 @@ pub(super) fn name_of(path: &VirtualPath) -> String {
     String::from_utf8_lossy(path.file_name().unwrap_or_default()).into_owned()
 }
 
+/// The partners that have sent some files.
+pub(super) struct Senders {
+    pub partners: BTreeSet<ObjectId>,
+    /// When the oldest of those files got its ID.
+    pub since: Option<UnixMillis>,
+}
+
 /// A file that an account has sent with success.
 pub(super) struct Accepted<'a> {
     pub sender_id: ObjectId,
@@ -267,7 +274,7 @@ impl FileRow {
     }
 
     /// Returns the partners that have sent the files `ids`, or any file from which they were made.
-    pub fn sending_partners(db: &Connection, mut ids: Vec<String>) -> Result<BTreeSet<ObjectId>, IndexError> {
+    pub fn senders(db: &Connection, mut ids: Vec<String>) -> Result<Senders, IndexError> {
         let mut partners = BTreeSet::new();
         let mut visited = BTreeSet::new();
 
@@ -280,7 +287,8 @@ impl FileRow {
             }
         }
 
-        Ok(partners)
+        let since = visited.iter().filter_map(|id| Tracking::time_of(id)).min();
+        Ok(Senders { partners, since })
     }
 
     /// Returns the partners of the file that `viewer` may know. An account knows none.

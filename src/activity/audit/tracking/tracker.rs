@@ -8,9 +8,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use argosy_cluster::NodeId;
-use argosy_events::tracking::{Placement, TrackedFile, TrackedFiles, Tracker};
+use argosy_events::tracking::{NotIndexed, Placement, TrackedFile, TrackedFiles, Tracker};
 use argosy_events::{Event, Stage};
 use argosy_model::catalog::{ObjectId, StoragePath};
+use argosy_model::clock::UnixMillis;
 use argosy_node::NodeHandle;
 use argosy_node::peers::{PeerRoute, PeerRouter};
 use async_trait::async_trait;
@@ -44,7 +45,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which movements accumulate after some have been sent.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long, and at what intervals, the index is asked for an event of another node.
+/// How long, and at what intervals, the index is asked for events that it does not have yet.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -223,6 +224,24 @@ impl FileTracker {
             .collect()
     }
 
+    /// Returns the file that the index has at `location`.
+    async fn look_up(&self, location: &StoragePath) -> Result<Option<Placement>, NotIndexed> {
+        let version = self.index.version();
+        let key = location_key(location);
+        if let Some(placement) = self.found.lock().get(version, &key) {
+            return Ok(placement);
+        }
+
+        let query = move |db: &rusqlite::Connection| {
+            let placement = copies::at(db, &key)?;
+            Ok((key, placement))
+        };
+        let (key, placement): (_, Option<Placement>) = self.index.look_up(query).await.ok_or(NotIndexed)?;
+
+        self.found.lock().add(version, key, placement.clone());
+        Ok(placement)
+    }
+
     /// Sends this node's movements. Each member has one request at a time, so one that is down delays no other.
     pub async fn run(self: Arc<Self>) {
         let mut requests = JoinSet::new();
@@ -282,21 +301,26 @@ impl Tracker for FileTracker {
     }
 
     async fn find(&self, location: &StoragePath) -> Option<Placement> {
-        if let Some(movement) = self.recent(location) {
-            return movement.is_present.then_some(movement.placement);
+        match self.recent(location) {
+            Some(movement) => movement.is_present.then_some(movement.placement),
+            None => self.look_up(location).await.ok()?,
         }
-        let version = self.index.version();
-        let key = location_key(location);
-        if let Some(placement) = self.found.lock().get(version, &key) {
-            return placement;
-        }
-        let query = move |db: &rusqlite::Connection| {
-            let placement = copies::at(db, &key)?;
-            Ok((key, placement))
-        };
-        let (key, placement): (_, Option<Placement>) = self.index.look_up(query).await?;
-        self.found.lock().add(version, key, placement.clone());
-        placement
+    }
+
+    async fn find_since(&self, location: &StoragePath, since: UnixMillis) -> Result<Option<Placement>, NotIndexed> {
+        poll_index(|| async {
+            if let Some(movement) = self.recent(location) {
+                return Ok(movement.is_present.then_some(movement.placement));
+            }
+
+            let complete_since = self.index.complete_since();
+            let placed = self.look_up(location).await?;
+            if placed.is_none() && since < complete_since.max(self.index.complete_since()) {
+                return Err(NotIndexed);
+            }
+            Ok(placed)
+        })
+        .await
     }
 
     async fn find_below(&self, folder: &StoragePath, limit: usize) -> Vec<Placement> {
@@ -338,14 +362,22 @@ impl Tracker for FileTracker {
 
     async fn sending_partners(&self, ids: Vec<String>) -> Vec<ObjectId> {
         let _ = self.node.journal.wait_until(Stage::Synced).await;
-        self.index.sending_partners(ids).await.unwrap_or_default()
+
+        loop {
+            match self.index.sending_partners(ids.clone()).await {
+                Err(_) if self.node.view().has_disabled_partner() => tokio::time::sleep(INDEX_POLL_INTERVAL).await,
+                result => return result.unwrap_or_default(),
+            }
+        }
     }
 
-    async fn former_owners(&self, placed: &Placement) -> Option<Vec<ObjectId>> {
+    async fn former_owners(&self, placed: &Placement) -> Result<Vec<ObjectId>, NotIndexed> {
         let _ = self.node.journal.wait_until(Stage::Synced).await;
-        let started = Instant::now();
+        let since = placed.tracking.time().unwrap_or(UnixMillis(0));
 
-        while started.elapsed() < INDEX_TIMEOUT {
+        poll_index(|| async {
+            self.index.check_rebuilt_since(since).map_err(|_| NotIndexed)?;
+
             let key = location_key(&placed.copy.location);
             let id = placed.tracking.id.clone();
             let row = self.index.read(move |db| match copies::at(db, &key)? {
@@ -353,12 +385,21 @@ impl Tracker for FileTracker {
                 _ => Ok(None),
             });
 
-            if let Some(row) = row.await.ok()? {
-                return Some(Vec::from_iter(row.former_owners));
-            }
-            tokio::time::sleep(INDEX_POLL_INTERVAL).await;
-        }
+            let row = row.await.ok().flatten().ok_or(NotIndexed)?;
+            Ok(Vec::from_iter(row.former_owners))
+        })
+        .await
+    }
+}
 
-        None
+/// Repeats `query` until it succeeds, for up to [`INDEX_TIMEOUT`].
+async fn poll_index<T, F: Future<Output = Result<T, NotIndexed>>>(query: impl Fn() -> F) -> Result<T, NotIndexed> {
+    let started = Instant::now();
+    loop {
+        let result = query().await;
+        if result.is_ok() || started.elapsed() >= INDEX_TIMEOUT {
+            return result;
+        }
+        tokio::time::sleep(INDEX_POLL_INTERVAL).await;
     }
 }

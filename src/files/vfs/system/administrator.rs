@@ -6,10 +6,11 @@
 use std::io;
 use std::sync::Arc;
 
-use argosy_events::tracking::{PendingTransfer, Tracking, TrackingState};
+use argosy_events::tracking::{NotIndexed, PendingTransfer, Tracking, TrackingState};
 use argosy_events::{Event, HandledFile, Outcome, Stage};
 use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{ObjectId, StoragePath};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::{VirtualPath, fold_case};
 use argosy_storage::names::is_reserved;
@@ -78,25 +79,20 @@ impl AdminFiles {
     /// the storage.
     ///
     /// # Errors
-    /// Fails if the audit log does not have the file's last move yet.
+    /// Fails if the audit log has not indexed the file's events yet.
     pub async fn owners(&self, location: &StoragePath) -> Result<Vec<ObjectId>, VfsError> {
         let Some(tracker) = &self.0.hooks.tracker else {
             return Ok(Vec::new());
         };
-        let Some(placed) = tracker.find(location).await else {
-            return Ok(Vec::new());
+        let unknown = |NotIndexed| {
+            let detail = "this node's audit log does not say yet whose file it is";
+            VfsError::Io(Message::hinted(detail, "try again later, or use another node"))
         };
 
-        let unknown = || {
-            Message::hinted(
-                "the audit log does not say yet whose file it is",
-                "try again in a minute",
-            )
+        let Some(placed) = tracker.find_since(location, UnixMillis(0)).await.map_err(unknown)? else {
+            return Ok(Vec::new());
         };
-        let mut owners = tracker
-            .former_owners(&placed)
-            .await
-            .ok_or_else(|| VfsError::Io(unknown()))?;
+        let mut owners = tracker.former_owners(&placed).await.map_err(unknown)?;
 
         let view = (self.0.view)();
         owners.extend(placed.tracking.sending_partners(&**tracker, &view).await);

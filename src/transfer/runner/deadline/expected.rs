@@ -311,6 +311,7 @@ impl Arrivals {
             // A busy index must not make files count as missing.
             let Ok(page) = result else {
                 tokio::time::sleep(RETRY_DELAY).await;
+                self.index.catch_up_since(since).await;
                 continue;
             };
 

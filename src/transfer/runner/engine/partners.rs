@@ -8,7 +8,7 @@ use std::convert::Infallible;
 
 use argosy_delivery::Fault;
 use argosy_events::tracking::Tracking;
-use argosy_model::catalog::{ObjectId, StoragePath};
+use argosy_model::catalog::ObjectId;
 
 use super::TransferRun;
 use super::config::Config;
@@ -33,11 +33,7 @@ impl TransferRun {
             return Ok(());
         }
 
-        let location = StoragePath::new(config.source_storage(), &file.path);
-        let written = file.version.modified.min(file.arrived);
-        let placed = self.node.tracker.find(&location).await;
-        let placed = placed.filter(|placed| placed.copy.matches(file.version.size, written));
-
+        let placed = self.find_placement(config, file).await;
         let senders = self
             .sending_partners(placed.as_ref().map(|placed| &placed.tracking))
             .await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use argosy_api::transfers::{FileAction, FileState, TransferError};
 use argosy_delivery::Record;
-use argosy_events::tracking::{Delivery, FileCopy, LocationRole, TrackedFile, Tracking, TrackingState};
+use argosy_events::tracking::{Delivery, FileCopy, LocationRole, Placement, TrackedFile, Tracking, TrackingState};
 use argosy_events::{Event, FileOrigin, TransferredFile};
 use argosy_model::catalog::{Kind, ObjectKey, OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
@@ -47,18 +47,37 @@ impl TransferRun {
         }
     }
 
+    /// Returns how `file` has come into the source, if that was recorded.
+    ///
+    /// Where the sender decides whether or under what name the file is delivered, this waits for a rebuild of the index.
+    pub(super) async fn find_placement(&self, config: &Config, file: &SourceFile) -> Option<Placement> {
+        let location = StoragePath::new(config.source_storage(), &file.path);
+        let written = file.version.modified.min(file.arrived);
+
+        loop {
+            if let Ok(placed) = self
+                .node
+                .tracker
+                .find_since(&location, file.arrived - MAX_ARRIVAL_AGE)
+                .await
+            {
+                return placed.filter(|placed| placed.copy.matches(file.version.size, written));
+            }
+
+            let needs_sender = config.spec.require_release || config.uses_sender();
+            if !needs_sender && !(self.node.views)().has_disabled_partner() {
+                return None;
+            }
+        }
+    }
+
     /// Returns the identity of a file in the source. One that is to be delivered gets an identity if it has none.
     pub(super) async fn identify(&self, config: &Config, file: &SourceFile) -> Option<Tracking> {
         let location = StoragePath::new(config.source_storage(), &file.path);
 
         let started = Instant::now();
         let placed = loop {
-            let placed = self.node.tracker.find(&location).await;
-            let placed = placed.filter(|placed| {
-                placed
-                    .copy
-                    .matches(file.version.size, file.version.modified.min(file.arrived))
-            });
+            let placed = self.find_placement(config, file).await;
             let is_new = placed
                 .as_ref()
                 .is_some_and(|placed| placed.copy.since + MAX_ARRIVAL_AGE >= file.arrived);

@@ -19,7 +19,7 @@ use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
 use argosy_events::Journal;
 use argosy_events::metrics::Metrics;
-use argosy_events::tracking::{FileCopy, LocationRole, Placement, TrackedFile, TrackedFiles, Tracking};
+use argosy_events::tracking::{FileCopy, LocationRole, NotIndexed, Placement, TrackedFile, TrackedFiles, Tracking};
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::UnixMillis;
@@ -117,8 +117,12 @@ impl Tracker for Alice {
         None
     }
 
-    async fn former_owners(&self, _: &Placement) -> Option<Vec<argosy_model::catalog::ObjectId>> {
-        None
+    async fn find_since(&self, location: &StoragePath, _: UnixMillis) -> Result<Option<Placement>, NotIndexed> {
+        Ok(self.find(location).await)
+    }
+
+    async fn former_owners(&self, _: &Placement) -> Result<Vec<argosy_model::catalog::ObjectId>, NotIndexed> {
+        Err(NotIndexed)
     }
 
     async fn sending_partners(&self, _: Vec<String>) -> Vec<argosy_model::catalog::ObjectId> {
