@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use argosy_util::error::Message;
 use parking_lot::RwLock;
@@ -17,13 +18,39 @@ use rustix::io::Errno;
 use crate::StorageError;
 use crate::names::{DATA_DIR_MARKER, is_data_dir_marker};
 
-/// The data directories of each node by node ID, with symbolic links resolved.
+/// Time for which the folders above a root are not searched for the marker again. That takes a system call for each.
+const ANCESTOR_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What is known about data directories.
 #[derive(Default)]
-pub(crate) struct DataDirs(RwLock<BTreeMap<u64, Vec<PathBuf>>>);
+pub(crate) struct DataDirs {
+    /// Those of each node by node ID, with symbolic links resolved.
+    by_node: RwLock<BTreeMap<u64, Vec<PathBuf>>>,
+    /// When the folders above each root were found to have no marker.
+    unmarked: RwLock<BTreeMap<PathBuf, Instant>>,
+}
 
 impl DataDirs {
     pub(crate) fn set(&self, node: u64, dirs: Vec<PathBuf>) {
-        self.0.write().insert(node, dirs);
+        self.by_node.write().insert(node, dirs);
+    }
+
+    /// Fails if `root`, which must not contain symbolic links, or a folder above it has the marker.
+    pub(super) fn check_markers(&self, root: &Path) -> Result<(), StorageError> {
+        let is_fresh = |checked: &Instant| checked.elapsed() < ANCESTOR_INTERVAL;
+        let is_known = self.unmarked.read().get(root).is_some_and(is_fresh);
+
+        let mut dirs = root.ancestors().take(if is_known { 1 } else { usize::MAX });
+        if let Some(dir) = dirs.find(|dir| dir.join(DATA_DIR_MARKER).exists()) {
+            return Err(overlap_error(root, dir));
+        }
+
+        if !is_known {
+            let mut unmarked = self.unmarked.write();
+            unmarked.retain(|_, checked| is_fresh(checked));
+            unmarked.insert(root.to_owned(), Instant::now());
+        }
+        Ok(())
     }
 
     /// Fails if `root`, which must not contain symbolic links, contains a data directory or is inside one, or is in
@@ -38,7 +65,7 @@ impl DataDirs {
                 "choose another folder",
             )));
         }
-        let by_node = self.0.read();
+        let by_node = self.by_node.read();
         let mut dirs = by_node.values().flatten();
         match dirs.find(|dir| root.starts_with(dir) || dir.starts_with(root)) {
             None => Ok(()),
@@ -56,14 +83,6 @@ fn overlap_error(root: &Path, dir: &Path) -> StorageError {
         ),
         "move one of them",
     ))
-}
-
-/// Fails if `root`, which must not contain symbolic links, or a folder above it has the marker.
-pub(super) fn check_root(root: &Path) -> Result<(), StorageError> {
-    match root.ancestors().find(|dir| dir.join(DATA_DIR_MARKER).exists()) {
-        None => Ok(()),
-        Some(dir) => Err(overlap_error(root, dir)),
-    }
 }
 
 /// Fails with `EACCES` if `rel` is or passes through a folder below `root` that has the marker. The marker's name is

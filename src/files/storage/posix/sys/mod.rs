@@ -102,7 +102,7 @@ impl Root {
         // Links are resolved separately, so that the path that is checked is the path that is opened.
         let open = |path: &Path| {
             data_dirs.check(path)?;
-            data_dirs::check_root(path)?;
+            data_dirs.check_markers(path)?;
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
             Ok::<_, StorageError>(rustix::fs::openat2(
                 CWD,
