@@ -133,6 +133,7 @@ install_integration_tools() {
         oathtool pebble putty-tools rclone ssh-audit strace unzip wget xz-utils zstd &&
         install_server rsyslog rsyslog rsyslog-gnutls && install_server slapd slapd ldap-utils &&
         install_server freeradius freeradius && install_server "clamav-daemon clamav-freshclam" clamav-daemon && install_server ssh openssh-server &&
+        install_server "samba-ad-dc smbd nmbd" samba smbclient &&
         install_packages libwrap0 && extract_packages vsftpd vsftpd && extract_packages oscrypto python3-oscrypto &&
         install_axe && install_conda_tool garage-2.2 garage=2.2.0 &&
         # A real OpenID provider. Version 9 does not support the Node.js of Debian 12.
@@ -158,6 +159,18 @@ install_java_clients() {
         org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies && cp "$wanted" "$folder/installed"
 }
 
+# Installs a validator of OpenAPI documents, and the generators of docs/how-to/generated-clients.md, in test-tools/openapi.
+install_openapi_tools() {
+    local folder="$target/test-tools/openapi" python=(openapi-python-client==0.29.1 openapi-spec-validator==0.9.0)
+    local node=(@hey-api/openapi-ts@0.99.0 typescript@5.9.3 tsx@4.23.18 @types/node@20.19.43)
+    install_conda_tool nodejs nodejs=22.21.1 || return
+    [ "$(cat "$folder/installed" 2>/dev/null)" = "${python[*]} ${node[*]}" ] && return 0
+    rm -rf "$folder"
+    /usr/bin/python3 -m venv "$folder" && "$folder/bin/pip" install -q "${python[@]}" &&
+        npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$folder" "${node[@]}" &&
+        echo "${python[*]} ${node[*]}" >"$folder/installed"
+}
+
 install_full_tools() {
     install_garage && install_packages python3-jinja2 && install_java_clients && install_conda_tool rclone rclone=1.73.3 &&
         install_packages mariadb-client-core mariadb-server-core && install_server postgresql postgresql &&
@@ -167,7 +180,7 @@ install_full_tools() {
         extract_packages proftpd proftpd-core proftpd-mod-crypto &&
         install_packages davfs2 dbus-daemon filezilla fuse3 gvfs-backends libglib2.0-bin nftables prometheus sshfs xdotool xvfb &&
         install_packages apache2-bin microsocks python3-boto3 restic tinyproxy-bin && install_conda_tool seaweedfs seaweedfs=4.18 &&
-        install_conda_tool vault vault=2.0.1 &&
+        install_conda_tool vault vault=2.0.1 && install_openapi_tools &&
         install_server "glusterd glustereventsd nfs-server rpcbind" e2fsprogs glusterfs-server kmod nfs-kernel-server user-mode-linux &&
         install_packages adduser buildah crun lintian python3-yaml umoci && extract_packages busybox busybox-static &&
         install_packages debootstrap dpkg-dev systemd-container && install_npm_tool azurite@3.35.0 &&

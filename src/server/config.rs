@@ -22,7 +22,7 @@ pub const FILE_NAME: &str = "argosy.toml";
 ///
 /// openraft warns about every failed heartbeat, vote request and snapshot transfer. Argosy logs each outage of a peer once instead.
 /// It also reports a damaged Raft log (`chunked_wal::chunk`) itself, with advice.
-pub const DEFAULT_LOG_FILTER: &str = "info,openraft=error,openraft::replication::snapshot_transmitter=off,russh=warn,sled=warn,raft_log=warn,chunked_wal::chunk=off";
+pub const DEFAULT_LOG_FILTER: &str = "info,openraft=error,openraft::replication::snapshot_transmitter=off,russh=warn,sled=warn,smb2=off,raft_log=warn,chunked_wal::chunk=off";
 
 /// Maximum value of `shutdown_delay`.
 pub const MAX_SHUTDOWN_DELAY: TimeSpan = TimeSpan(Duration::from_secs(600));

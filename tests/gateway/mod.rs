@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use argosy_remote::testing::ftp::{FtpServer, Program};
 use argosy_remote::testing::sftp::Sshd;
+use argosy_remote::testing::smb::Samba;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use serde_json::{Value, json};
@@ -519,6 +520,7 @@ fn transfers_leave_through_the_first_gateway_that_works() {
     let cluster = Cluster::start(1);
     let sshd = Sshd::start();
     let ftpd = FtpServer::start(Program::Vsftpd, false);
+    let samba = Samba::start_with("hosts deny = 127.0.0.1");
     let [mut first, second] = ["dmz-1", "dmz-2"].map(|name| Gateway::start(&cluster, name));
     let gateways = json!(["dmz-1", "dmz-2"]);
     let objects = json!({"objects": [
@@ -528,9 +530,12 @@ fn transfers_leave_through_the_first_gateway_that_works() {
         {"kind": "storage", "name": "ftps", "spec": {
             "type": "ftp", "host": "127.0.0.1", "port": ftpd.port, "gateways": gateways, "root": "/files",
             "username": "anonymous", "password": "secret", "tls": {"ca_certificates": ftpd.pem}}},
+        {"kind": "storage", "name": "smb", "spec": {
+            "type": "smb", "host": "127.0.0.1", "port": samba.address.port(), "gateways": gateways,
+            "share": Samba::SHARE, "username": Samba::USER, "password": Samba::PASSWORD, "require_encryption": true}},
         {"kind": "transfer", "name": "push", "spec": {
             "source": {"storage": "files", "path": "/out", "stable_for": "0s"}, "after": "delete",
-            "destinations": [{"storage": "sftp"}, {"storage": "ftps"}]}},
+            "destinations": [{"storage": "sftp"}, {"storage": "ftps"}, {"storage": "smb"}]}},
     ]});
     let out = cluster.path("files/out");
     let content = random_bytes(2, 2_000_000);
@@ -542,7 +547,7 @@ fn transfers_leave_through_the_first_gateway_that_works() {
     eventually("the deliveries", 2 * limits::START, || {
         (!out.join("order").exists()).then_some(()).ok_or_else(String::new)
     });
-    for folder in [sshd.home(), ftpd.files()] {
+    for folder in [sshd.home(), ftpd.files(), samba.root()] {
         assert!(fs::read(folder.join("order")).unwrap() == content);
     }
     assert!(

@@ -8,6 +8,7 @@ mod handover;
 mod partners;
 mod quirks;
 mod schedule;
+mod smb;
 mod steps;
 mod tracking;
 mod waits;
@@ -17,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use argosy_remote::testing::sftp::Sshd;
+use argosy_remote::testing::smb::Samba;
 use serde_json::{Value, json};
 
 use crate::support::process::CommandOutput;
@@ -178,6 +180,14 @@ fn sftp_storage(server: &Sshd) -> Value {
         "username": Sshd::USER,
         "password": Sshd::PASSWORD,
         "host_keys": [server.fingerprint("ed25519")],
+    })
+}
+
+/// Returns the spec of a storage for the share of `server`.
+fn smb_storage(server: &Samba) -> Value {
+    json!({
+        "type": "smb", "host": "127.0.0.1", "port": server.address.port(), "share": Samba::SHARE,
+        "username": Samba::USER, "password": Samba::PASSWORD,
     })
 }
 

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use argosy_remote::testing::ftp::{FtpServer, Program};
 use argosy_remote::testing::http::{DavProgram, DavServer};
 use argosy_remote::testing::sftp::Sshd;
+use argosy_remote::testing::smb::Samba;
 use argosy_storage::testing::{Flavor, ObjectServer};
 use serde_json::{Value, json};
 
-use super::{Fixture, TIMEOUT, merge, put_object, sftp_storage};
+use super::{Fixture, TIMEOUT, merge, put_object, sftp_storage, smb_storage};
 use crate::support::account::random_bytes;
 use crate::support::{Cluster, concurrent_guard, eventually};
 
@@ -57,6 +58,11 @@ impl Partner {
         let spec =
             json!({"type": "webdav", "url": server.url, "username": DavServer::USER, "password": DavServer::PASSWORD});
         Self::new(spec, server, DavServer::root)
+    }
+
+    fn samba() -> Self {
+        let server = Samba::start();
+        Self::new(smb_storage(&server), server, Samba::root)
     }
 
     fn minio() -> Self {
@@ -179,6 +185,8 @@ partners! {
     apache_webdav: Partner::webdav(DavProgram::Apache),
     #[ignore = "full: one more server"]
     rclone_webdav: Partner::webdav(DavProgram::Rclone),
+    #[ignore = "full: one more server"]
+    samba: Partner::samba(),
     #[ignore = "full: one more server"]
     minio: Partner::minio(),
 }

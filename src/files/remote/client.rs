@@ -1,7 +1,8 @@
 //! The interface that every protocol implements.
 //!
 //! A path is raw bytes with `/` as the separator and no final `/` (except the root). It is absolute if it starts with
-//! `/`, and otherwise relative to the login folder, which is `.`. For HTTP, both kinds start at the storage's URL.
+//! `/`, and otherwise relative to the login folder, which is `.`. For HTTP, both kinds start at the storage's URL, and for
+//! SMB at the share.
 
 use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::clock::UnixMillis;
@@ -30,6 +31,9 @@ pub enum RemoteError {
     /// The server denies the operation to the login.
     #[error("the remote server denies access: {0}")]
     Denied(String),
+    /// Another program has opened the file in a way that excludes the operation. Nothing was changed.
+    #[error("another program has the file open")]
+    InUse,
     /// The server is out of space or quota.
     #[error("no space left on the remote server")]
     Full,
@@ -118,6 +122,7 @@ impl From<RemoteError> for StorageError {
             RemoteError::Exists => Self::Exists,
             // Clients see this message, and the server's text may have its paths.
             RemoteError::Denied(_) => Self::StorageDenied("the remote server denies access".into()),
+            RemoteError::InUse => Self::InUse,
             RemoteError::Full => Self::Full,
             RemoteError::Unsupported(feature) => Self::unsupported(feature),
             RemoteError::InvalidName(message) => Self::InvalidName(message),

@@ -25,6 +25,7 @@ use crate::metered::MeteredConnector;
 use crate::pool::Pool;
 use crate::probe::Probe;
 use crate::sftp::SftpConnector;
+use crate::smb::SmbConnector;
 
 /// What a node provides to the backend of one remote storage.
 pub struct RemoteContext {
@@ -159,6 +160,11 @@ impl LazyConnector {
                 let private_key = self.unseal(&sftp.private_key).await?;
                 Box::new(SftpConnector::new(sftp, dialer, password, private_key)?)
             }
+            StorageBackend::Smb(smb) => Box::new(SmbConnector {
+                spec: smb.clone(),
+                dialer,
+                password: password.unwrap_or_default(),
+            }),
             _ => return Err(not_remote()),
         })
     }

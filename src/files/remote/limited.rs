@@ -53,6 +53,10 @@ impl LimitedConnector {
                 let server = format!("ftp://{}:{}/{}", ftp.host, ftp.port(), ftp.security as u8);
                 (server, &ftp.remote, [&ftp.acct, &ftp.tls.client_key])
             }
+            StorageBackend::Smb(smb) => {
+                let server = format!("smb://{}:{}", smb.host, smb.port());
+                (server, &smb.remote, [&None, &None])
+            }
             // Each path can have other users.
             StorageBackend::Webdav(http) | StorageBackend::Http(http) => {
                 let secrets = [&http.bearer_token, &http.tls.client_key];

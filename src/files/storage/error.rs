@@ -44,6 +44,9 @@ pub enum StorageError {
     #[error("{0}")]
     #[hint(transparent)]
     Busy(Message),
+    /// Another program has opened the file in a way that excludes the operation. Other files are not affected.
+    #[error("another program has the file open")]
+    InUse,
     /// The storage is out of space.
     #[error("no space left on the storage")]
     Full,

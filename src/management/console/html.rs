@@ -73,7 +73,7 @@ impl ValueExt for Value {
 /// Turns an identifier such as `smtp-servers` or `max_sessions` into a label.
 pub fn label(identifier: impl Display) -> String {
     const SPELLINGS: &str = "ACME API AS2 ASCII CA CEF CRL CRLs CSR CSV DN DSA EAB ECDSA EPSV ERP FTP FTPS GCS HSTS HTML HTTP HTTPS ICAP ID IDs IP JSON \
-        KMS LDAP MACs MFA MySQL NAS OAuth OIDC OpenLDAP PKCS12 POSIX PostgreSQL RADIUS RSA S3 SAN SCP SFTP SFTPPlus SMTP SQLite SSH STARTTLS TCP \
+        KMS LDAP MACs MFA MySQL NAS OAuth OIDC OpenLDAP PKCS12 POSIX PostgreSQL RADIUS RSA S3 SAN SCP SFTP SFTPPlus SMB SMTP SQLite SSH STARTTLS TCP \
         TLS TOTP UDP URL WebDAV XML ZIP";
     let identifier = identifier.to_string();
     let words = identifier.split(['-', '_']).map(|word| match word {

@@ -639,6 +639,7 @@ fn pins(storage: &Storage) -> Vec<String> {
 pub fn is_clear(storage: &Storage) -> bool {
     match &storage.backend {
         StorageBackend::Ftp(ftp) => ftp.security == FtpSecurity::None,
+        StorageBackend::Smb(smb) => !smb.require_encryption,
         _ => storage.location().endpoint.is_some_and(|url| !url.is_https()),
     }
 }

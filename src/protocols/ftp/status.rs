@@ -28,7 +28,7 @@ pub fn error_reply(error: &VfsError) -> Reply {
         VfsError::Limit(_) | VfsError::QuotaExceeded(_) => 552,
         VfsError::Unsupported(_) => 504,
         VfsError::Revoked(_) => 421,
-        VfsError::Stale(_) | VfsError::Busy(_) => 450,
+        VfsError::Stale(_) | VfsError::Busy(_) | VfsError::InUse => 450,
         VfsError::TakenOver | VfsError::Unaudited(_) | VfsError::Undecryptable(_) | VfsError::Io(_) => 451,
     };
 

@@ -34,7 +34,7 @@ pub fn for_error(error: &VfsError) -> (StatusCode, &'static str) {
         VfsError::Revoked(_) => (StatusCode::UNAUTHORIZED, "revoked"),
         VfsError::Stale(_) => (StatusCode::SERVICE_UNAVAILABLE, "stale-configuration"),
         VfsError::Unaudited(_) => (StatusCode::SERVICE_UNAVAILABLE, "audit-unavailable"),
-        VfsError::Busy(_) => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
+        VfsError::Busy(_) | VfsError::InUse => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
         VfsError::TakenOver => (StatusCode::CONFLICT, "taken-over"),
         VfsError::Interrupted(_) => (StatusCode::CONFLICT, "interrupted"),
         VfsError::Io(_) | VfsError::Undecryptable(_) => (StatusCode::INTERNAL_SERVER_ERROR, "storage"),

@@ -190,7 +190,7 @@ fn check_quarantine(view: &View, scanner: &Name) -> Result<(), Violation> {
 /// Checks that no object storage is inside another one, whose users could reach its staging area.
 fn check_prefix(view: &View, name: &Name) -> Result<(), Violation> {
     let storage = view.storages.get(name);
-    if storage.is_none_or(|storage| storage.spec.location().bucket.is_empty()) {
+    if storage.is_none_or(|storage| storage.spec.is_remote() || storage.spec.location().bucket.is_empty()) {
         return Ok(());
     }
 

@@ -81,6 +81,10 @@ fn client_identity(storage: &Storage) -> Option<&str> {
         StorageBackend::Sftp(sftp) => sftp.public_key.as_deref()?.split_whitespace().nth(1),
         StorageBackend::Ftp(ftp) => ftp.tls.client_certificate.as_deref(),
         StorageBackend::Webdav(http) | StorageBackend::Http(http) => http.tls.client_certificate.as_deref(),
-        StorageBackend::Posix(_) | StorageBackend::S3(_) | StorageBackend::Azure(_) | StorageBackend::Gcs(_) => None,
+        StorageBackend::Smb(_)
+        | StorageBackend::Posix(_)
+        | StorageBackend::S3(_)
+        | StorageBackend::Azure(_)
+        | StorageBackend::Gcs(_) => None,
     }
 }

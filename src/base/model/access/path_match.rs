@@ -138,10 +138,8 @@ impl Access {
         let storage = self.view.storages.get(mount.storage.name());
         storage.is_some_and(|storage| {
             let detected = self.detected_case_insensitive.as_ref();
-            storage.spec.posix().is_some_and(|posix| {
-                posix.case_insensitive
-                    || detected.is_some_and(|detected| detected.get(&storage.name) == Some(&posix.root))
-            })
+            let root = detected.and_then(|detected| detected.get(&storage.name));
+            storage.spec.ignores_case() || storage.spec.posix().is_some_and(|posix| root == Some(&posix.root))
         })
     }
 

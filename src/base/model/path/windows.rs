@@ -1,6 +1,6 @@
 //! Names that mean something else on Windows, and replacements for them.
 //!
-//! Characters that Windows merely rejects, such as `?`, are not covered. Neither are case and short (8.3) names.
+//! Characters that Windows merely rejects, such as `?`, are not replaced. Case and short (8.3) names are not covered.
 
 use argosy_util::percent;
 
@@ -16,6 +16,19 @@ pub fn ambiguity(name: &[u8]) -> Option<&'static str> {
         Some("ends with a dot or a space")
     } else {
         is_device(name).then_some("is that of a device, such as NUL or COM1")
+    }
+}
+
+/// Returns why a Windows share cannot hold the path component `name`, as a clause that follows "the name".
+pub fn obstacle(name: &str) -> Option<&'static str> {
+    if name.contains(['"', '*', '<', '>', '?', '|']) {
+        Some("contains one of the characters \" * < > ? |")
+    } else if name.contains(|character| character < ' ') {
+        Some("contains a control character")
+    } else if name.contains(|character| ('\u{F001}'..='\u{F029}').contains(&character)) {
+        Some("contains a private character that stands for a reserved one")
+    } else {
+        ambiguity(name.as_bytes())
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use argosy_model::catalog::{Operation, RemoteSettings, StorageBackend};
-use argosy_model::path::VirtualPath;
+use argosy_model::path::{VirtualPath, fold_case};
 use argosy_storage::{
     AttributeChange, Attributes, Backend, Caller, Capabilities, ClientId, Entry, Environment, File, FileType, Folder,
     Location, MountedPath, NewName, OpenOptions, OpenResult, ProbeTarget, Request, StorageError, WritableFile,
@@ -40,7 +40,7 @@ const ABANDONED_MILLIS: i64 = 24 * 3_600_000;
 /// Maximum number of such files that are removed with a folder.
 const MAX_ABANDONED_FILES: usize = 1000;
 
-/// A folder on an SFTP, FTP, WebDAV or HTTP server.
+/// A folder on an SFTP, FTP, SMB, WebDAV or HTTP server.
 pub struct RemoteBackend {
     server: Arc<Server>,
     probe: Arc<dyn ProbeTarget>,
@@ -60,6 +60,11 @@ impl RemoteBackend {
         let is_plain_http = matches!(kind, StorageBackend::Http(_));
         let server = Server {
             settings: RemoteSettings {
+                root: match kind {
+                    // A share has no login folder, so no name at the start of a path has a special meaning.
+                    StorageBackend::Smb(_) => format!("/{}", settings.root),
+                    _ => settings.root.clone(),
+                },
                 rename: settings.rename && !is_plain_http,
                 ignore_sizes: settings.ignore_sizes || matches!(kind, StorageBackend::Ftp(ftp) if ftp.ascii),
                 ..settings.clone()
@@ -343,7 +348,15 @@ impl Backend for RemoteBackend {
         let location = Location::from(to.clone());
         caller.authorize_rename(source.file_type, &from.clone().into(), &location)?;
 
-        let target = server.lookup(&to_path).await?.as_ref().map(attributes);
+        // If only the case changes, a lookup would find the source, which must not be removed as the target.
+        let is_respelled =
+            from.storage.spec.ignores_case() && from_path != to_path && fold_case(&from_path) == fold_case(&to_path);
+        let target = if is_respelled {
+            None
+        } else {
+            server.lookup(&to_path).await?
+        };
+        let target = target.as_ref().map(attributes);
         let renamed = request.authorize_rename_target(source, location, target.as_ref(), overwrite)?;
 
         match target {

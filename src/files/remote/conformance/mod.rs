@@ -27,6 +27,7 @@ use self::trial::{Question, Refusal, Sandbox};
 use crate::connect::unobserved;
 use crate::factory::{self, ConnectionCount, RemoteContext};
 use crate::testing::sftp::Sshd;
+use crate::testing::smb::Samba;
 
 /// A set of the configurations below.
 type Setups = u8;
@@ -239,6 +240,20 @@ async fn remote_backend_makes_every_check() {
             },
         )
         .await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Samba"]
+async fn smb_backend_makes_every_check() {
+    for setup in [REMOTE, DIRECT] {
+        let server = Samba::start();
+        let spec = serde_json::json!({
+            "type": "smb", "host": "127.0.0.1", "port": server.address.port(), "share": Samba::SHARE,
+            "username": Samba::USER, "password": Samba::PASSWORD, "rename": setup == REMOTE, "max_connections": 16,
+        });
+
+        check_table(setup, argosy_storage::testing::storage_of(spec)).await;
     }
 }
 

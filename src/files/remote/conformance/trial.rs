@@ -185,7 +185,9 @@ impl Trial<'_> {
 
     /// Records the state that must not change. Only the first call has an effect.
     pub(super) async fn watch(&self) {
-        let _ = self.before.set(self.snapshot().await.unwrap());
+        if self.before.get().is_none() {
+            let _ = self.before.set(self.snapshot().await.unwrap());
+        }
     }
 
     /// Ends the preparation: records the state and starts to refuse.

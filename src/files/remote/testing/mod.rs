@@ -3,3 +3,4 @@
 pub mod ftp;
 pub mod http;
 pub mod sftp;
+pub mod smb;

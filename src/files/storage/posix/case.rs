@@ -111,7 +111,7 @@ impl Posix {
 
     /// Returns whether a storage is configured or detected to be case-insensitive.
     pub fn case_insensitive(&self, storage: &Object<Storage>) -> bool {
-        storage.settings().case_insensitive || self.case_sensitivity.is_detected(storage)
+        storage.spec.ignores_case() || self.case_sensitivity.is_detected(storage)
     }
 
     /// Rejects aliases that could bypass a denial on a case-insensitive storage.

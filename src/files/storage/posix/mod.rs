@@ -54,6 +54,7 @@ use parking_lot::RwLock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::case::CaseSensitivity;
+pub use self::case::may_be_alias;
 use self::pool::{Pool, Pools};
 use self::resolve::OpContext;
 use self::roots::Roots;

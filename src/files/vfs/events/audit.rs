@@ -32,7 +32,9 @@ fn reason_code(error: &VfsError) -> ReasonCode {
         VfsError::Infected { .. } => ReasonCode::Infected,
         VfsError::NotScanned(_) => ReasonCode::NotScanned,
         VfsError::NotFound => ReasonCode::NotFound,
-        VfsError::Exists | VfsError::NotEmpty | VfsError::TakenOver | VfsError::Interrupted(_) => ReasonCode::Conflict,
+        VfsError::Exists | VfsError::NotEmpty | VfsError::InUse | VfsError::TakenOver | VfsError::Interrupted(_) => {
+            ReasonCode::Conflict
+        }
         VfsError::IsFolder
         | VfsError::NotFolder
         | VfsError::Unsupported(_)

@@ -7,7 +7,7 @@ use argosy_api::status::{GetStatus, ServiceState, ServiceStatus, StorageStatus};
 use argosy_model::catalog::{
     Account, Acme, As2Settings, Authority, AuthorityKind, AuthorizedKey, AzureStorage, Certificate, ExpectedFile,
     HttpSettings, HttpStorage, Kind, MountFields, Partner, PosixStorage, S3Storage, Service, ServiceKind,
-    ServiceOverride, SftpStorage, TlsSettings, USERNAME_PLACEHOLDER,
+    ServiceOverride, SftpStorage, SmbStorage, TlsSettings, USERNAME_PLACEHOLDER,
 };
 use argosy_model::clock::Clock;
 use argosy_model::health::StorageState;
@@ -344,6 +344,7 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
     let parts = [
         field!(SftpStorage, host),
         field!(HttpStorage, url),
+        field!(SmbStorage, share),
         field!(S3Storage, bucket),
         field!(AzureStorage, container),
         field!(PosixStorage, root),

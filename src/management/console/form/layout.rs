@@ -20,6 +20,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
     match (kind, variant) {
         (Kind::Storage, "" | "posix") => "root scanner encryption encryption.enabled",
         (Kind::Storage, "sftp") => "host port username password generate_key private_key root host_keys",
+        (Kind::Storage, "smb") => "host port share username password root require_encryption",
         (Kind::Storage, _) => {
             "host port url security username password root account container bucket region endpoint prefix \
              access_key_id secret_access_key access_key service_account_key scanner encryption encryption.enabled"

@@ -34,6 +34,7 @@ pub fn error_message(error: &VfsError) -> String {
         VfsError::NotEmpty
         | VfsError::Limit(_)
         | VfsError::Busy(_)
+        | VfsError::InUse
         | VfsError::NotScanned(_)
         | VfsError::Unaudited(_)
         | VfsError::Unsupported(_)

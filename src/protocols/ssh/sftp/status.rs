@@ -23,6 +23,7 @@ pub fn from_error(error: &VfsError) -> (Status, String) {
         | VfsError::NotEmpty
         | VfsError::Limit(_)
         | VfsError::Busy(_)
+        | VfsError::InUse
         | VfsError::Unaudited(_)
         | VfsError::Full
         | VfsError::QuotaExceeded(_)

@@ -90,10 +90,15 @@ impl EndpointContext {
 
     /// Lets another output choose the final name of `handle`, unless the name has passed to another handle.
     fn release_name(&self, handle: &Handle) {
-        let name = (handle.storage.clone(), handle.path.clone());
         let mut reserved = self.reserved.lock();
-        if reserved.get(&name) == Some(&handle.temporary) {
-            reserved.remove(&name);
+
+        // On a storage that ignores case, the name is reserved in its folded form.
+        for path in [handle.path.clone(), handle.path.fold_case()] {
+            let name = (handle.storage.clone(), path);
+            if reserved.get(&name) == Some(&handle.temporary) {
+                reserved.remove(&name);
+                return;
+            }
         }
     }
 
@@ -253,9 +258,19 @@ impl<'a> Destination<'a> {
         }))
     }
 
+    fn reservation_key(&self, path: &VirtualPath) -> (Name, VirtualPath) {
+        let storage = self.endpoint.storage();
+        let path = if storage.spec.ignores_case() {
+            path.fold_case()
+        } else {
+            path.clone()
+        };
+        (storage.name.clone(), path)
+    }
+
     /// Passes the final name of `previous` to `owner`. Returns `false` if a file or another output has that name.
     async fn reuse_name(&self, previous: &Handle, owner: Option<&str>) -> Result<bool, Fault> {
-        let name = (self.endpoint.storage().name.clone(), previous.path.clone());
+        let name = self.reservation_key(&previous.path);
         // The handle may be from an earlier run.
         self.run.reserve_name(&name, previous.temporary.as_deref());
         let is_own = self.run.reserved.lock().get(&name) == Some(&previous.temporary);
@@ -269,14 +284,15 @@ impl<'a> Destination<'a> {
     /// Reserves a name for `owner` that neither a file nor another output of this run has.
     async fn free_name(&self, target: &VirtualPath, owner: Option<&str>) -> Result<VirtualPath, Fault> {
         for attempt in 0..MAX_NAME_ATTEMPTS {
-            let name = (self.endpoint.storage().name.clone(), numbered(target, attempt)?);
+            let path = numbered(target, attempt)?;
+            let name = self.reservation_key(&path);
             // In this order, because a name is released only after its file exists.
             if !self.run.reserve_name(&name, owner) {
                 continue;
             }
-            let is_taken = self.is_taken(&name.1).await;
+            let is_taken = self.is_taken(&path).await;
             if is_taken == Ok(false) {
-                return Ok(name.1);
+                return Ok(path);
             }
             self.run.reserved.lock().remove(&name);
             is_taken?;
@@ -302,7 +318,7 @@ impl<'a> Destination<'a> {
             }
             None => {
                 // Some servers show a file only once it is complete.
-                let name = (handle.storage.clone(), handle.path.clone());
+                let name = self.reservation_key(&handle.path);
                 let is_free = self.run.reserve_name(&name, None);
                 if !is_free && self.spec.overwrite != OverwriteRule::Rename {
                     return Err(Fault::new(

@@ -31,7 +31,7 @@ use self::copies::Downloads;
 pub use self::copies::{CopyPlace, Salvaged, SharedPlace, SourceCopies, copy_name};
 pub use self::destination::{Destination, Handle};
 use self::loops::OutputPlaces;
-pub(crate) use self::obstacle::{Obstacle, check_storage};
+pub(crate) use self::obstacle::{Obstacle, OpenFile, check_storage};
 pub use self::partners::PartnerCheck;
 pub(crate) use self::source::is_aside;
 pub use self::source::{Disposal, SourcePath};
@@ -182,6 +182,9 @@ pub fn decode_version(text: &str) -> Option<FileVersion> {
 /// Classifies an error of `endpoint`. The caller must not hold a connection to it.
 pub async fn fault(endpoint: &Endpoint, error: VfsError) -> Fault {
     let mut message = obstacle::on_storage(endpoint, &error);
+    if error == VfsError::InUse {
+        return OpenFile::fault(message);
+    }
     if let Some(obstacle) = Obstacle::find(endpoint, &error).await {
         return obstacle.into_fault(message);
     }

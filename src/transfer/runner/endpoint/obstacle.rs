@@ -77,6 +77,24 @@ impl Obstacle {
     }
 }
 
+/// The origin of an outage of a single file, which another program has open.
+pub(crate) struct OpenFile;
+
+impl OpenFile {
+    /// Returns the fault with which the file waits, without losing an attempt.
+    pub fn fault(message: Message) -> Fault {
+        Fault {
+            origin: Some(Arc::new(Self)),
+            ..Fault::new(FaultKind::Outage, message)
+        }
+    }
+
+    /// Returns whether `fault` has this origin, so that other files need not wait.
+    pub fn has_caused(fault: &Fault) -> bool {
+        fault.origin.as_deref().is_some_and(|origin| origin.is::<Self>())
+    }
+}
+
 /// Returns `error` with the name of the storage.
 pub(super) fn on_storage(endpoint: &Endpoint, error: &dyn Explain) -> Message {
     Message::caused(format_args!("storage `{}`", endpoint.storage().name), error)

@@ -62,6 +62,11 @@ impl StoredFile {
 
     /// Returns the fault for a failed read, which a change of the file may have caused.
     pub(crate) async fn explain(&self, error: VfsError) -> Fault {
+        // A file that is still being written is expected to change.
+        if error == VfsError::InUse {
+            return fault(&self.endpoint, error).await;
+        }
+
         match self.check_version().await {
             Err(changed) if changed.kind == FaultKind::Changed && !self.is_read_once() => changed,
             _ => fault(&self.endpoint, error).await,

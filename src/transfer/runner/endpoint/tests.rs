@@ -14,6 +14,7 @@ use argosy_remote::factory::{self, RemoteContext};
 use argosy_remote::testing::ftp::{FtpServer, Program};
 use argosy_remote::testing::http::{DavProgram, DavServer};
 use argosy_remote::testing::sftp::Sshd;
+use argosy_remote::testing::smb::Samba;
 use argosy_storage::object::{MemoryBudget, ObjectContext, Unseal};
 use argosy_storage::testing::{self, Flavor, ObjectServer};
 use argosy_vfs::{ScanRequest, ScanVerdict, Scanner, Vfs, VfsHooks};
@@ -456,6 +457,18 @@ async fn sftp_publishes_once_and_verifies() {
     check_storage(Fixture::new(spec), Probe::Unknown).await;
 }
 
+#[tokio::test]
+#[ignore = "needs Samba"]
+async fn smb_publishes_once() {
+    let server = Samba::start();
+    let spec = json!({
+        "type": "smb", "host": "127.0.0.1", "port": server.address.port(), "share": Samba::SHARE,
+        "username": Samba::USER, "password": Samba::PASSWORD,
+    });
+
+    check_storage(Fixture::new(spec), Probe::Unknown).await;
+}
+
 fn ftp(server: &FtpServer) -> Value {
     json!({"type": "ftp", "host": "127.0.0.1", "port": server.port, "security": "none", "root": "/files"})
 }
@@ -728,5 +741,18 @@ async fn name_stays_reserved_across_a_retry_until_its_record_is_dropped() {
         record.garbage.push(retry);
         fixture.run.release_names(&record);
         assert_eq!(fixture.reserve("/out/a").await.path, target);
+    }
+}
+
+#[tokio::test]
+async fn names_that_differ_in_case_share_a_reservation_where_the_storage_ignores_case() {
+    for (ignores_case, is_free) in [(false, true), (true, false)] {
+        let root = tempfile::tempdir().unwrap();
+        let spec = json!({"type": "posix", "root": root.path(), "reserve": "0", "case_insensitive": ignores_case});
+        let mut fixture = Fixture::new(spec);
+        fixture.spec.overwrite = OverwriteRule::Rename;
+
+        fixture.reserve("/out/a").await;
+        assert_eq!(fixture.reserve("/out/A").await.path == path("/out/A"), is_free);
     }
 }

@@ -118,6 +118,9 @@ pub(super) struct FileDetails {
     /// When the file got into its present [condition](FileRow::condition), if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub troubled_since: Option<UnixMillis>,
+    /// Whether the last outage was that another program had the file or its target open.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_use: bool,
     /// Set once the file has been held for a release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Release>,
@@ -172,6 +175,7 @@ impl FileDetails {
             has_run_script: false,
             message_seed: None,
             troubled_since: None,
+            is_in_use: false,
             release: None,
             arrived: file
                 .marker

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::TransferRun;
 use super::config::Config;
 use super::queue::{Dependency, KnownOutage};
+use crate::endpoint::OpenFile;
 use crate::schedule::{JobState, StateError};
 
 /// The key of the outages in the job's state.
@@ -30,7 +31,7 @@ fn are_alike(outages: &[KnownOutage], others: &[KnownOutage]) -> bool {
 impl TransferRun {
     /// Starts or prolongs the back-off of `dependency`.
     pub(super) fn note_outage(&self, config: &Config, dependency: Dependency, storage: &Name, fault: &Fault) {
-        if self.check_partners(config, &dependency).is_err() {
+        if OpenFile::has_caused(fault) || self.check_partners(config, &dependency).is_err() {
             return;
         }
         self.queue.begin_outage(dependency, fault, &config.spec.retry, || {

@@ -34,6 +34,7 @@ impl FileRow {
         let state = self.state();
         let cause = match state {
             FileState::Retrying if has_failed => Cause::Failed,
+            FileState::Retrying if record.has_met_outage && self.file.is_in_use => Cause::Incomplete,
             FileState::Failed => Cause::Failed,
             FileState::InDoubt => Cause::InDoubt,
             FileState::Held => Cause::Held,
@@ -42,7 +43,7 @@ impl FileRow {
             }
         };
 
-        let is_retried = state == FileState::Retrying;
+        let is_retried = state == FileState::Retrying && has_failed;
         Some(Condition { cause, is_retried })
     }
 

@@ -10,7 +10,7 @@ use super::restrictions::{deserialize_patterns, serialize_patterns, validate_pat
 use crate::catalog::FieldError;
 
 /// The documentation of file events names the client behind each pattern.
-const DEFAULT_PATTERNS: [(Syntax, &str); 13] = [
+const DEFAULT_PATTERNS: [(Syntax, &str); 15] = [
     (Syntax::Glob, "*.filepart"),
     (Syntax::Glob, "*.partial"),
     (Syntax::Glob, "*.part"),
@@ -24,6 +24,8 @@ const DEFAULT_PATTERNS: [(Syntax, &str); 13] = [
     (Syntax::Glob, "~$*"),
     (Syntax::Glob, "._*"),
     (Syntax::Glob, ".DS_Store"),
+    (Syntax::Glob, "Thumbs.db"),
+    (Syntax::Glob, "desktop.ini"),
 ];
 
 /// Patterns for temporary file names. Clones are cheap.

@@ -451,7 +451,7 @@ pub enum Violation {
     #[hint("keep them in a folder outside all tenants")]
     InTenantFolder { key: ObjectKey, tenant: Name },
     #[error(
-        "storage `{storage}` belongs to a tenant, so it must be an SFTP, FTP, WebDAV or HTTP server, and neither \
+        "storage `{storage}` belongs to a tenant, so it must be an SFTP, FTP, SMB, WebDAV or HTTP server, and neither \
          `required` nor `restricted`"
     )]
     #[hint("an owner can give the tenant a folder of any storage")]

@@ -49,6 +49,15 @@ fn remote_storage_names_the_invalid_field() {
             json!({ "type": "ftp", "host": "h", "generate_key": "ed25519" }),
             "generate_key",
         ),
+        (json!({ "type": "smb", "host": "h", "share": "s" }), "username"),
+        (
+            json!({ "type": "smb", "host": "h", "share": "s/in", "username": "a" }),
+            "share",
+        ),
+        (
+            json!({ "type": "smb", "host": "h", "share": "s", "username": "a", "root": "a\\.." }),
+            "root",
+        ),
         (json!({ "type": "webdav", "url": "https://a:b@example.org" }), "url"),
         (
             json!({ "type": "http", "url": url, "username": "a", "bearer_token": "t" }),
@@ -72,6 +81,10 @@ fn remote_storage_is_optional_and_normalized() {
         (
             json!({ "type": "ftp", "host": "h", "security": "implicit", "root": "/in/" }),
             "ftp://h:990/in",
+        ),
+        (
+            json!({ "type": "smb", "host": "h", "share": "Files", "username": "a", "root": "\\in\\new" }),
+            "smb://h:445/files/in/new",
         ),
         (
             json!({ "type": "webdav", "url": "https://h/dav/", "root": "/in" }),

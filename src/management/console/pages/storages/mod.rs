@@ -38,7 +38,7 @@ pub fn routes() -> Router {
 
 /// Returns whether a spec, which may be incomplete, is that of a remote storage.
 pub fn is_remote(spec: &Value) -> bool {
-    matches!(spec["type"].as_str(), Some("sftp" | "ftp" | "webdav" | "http"))
+    matches!(spec["type"].as_str(), Some("sftp" | "ftp" | "smb" | "webdav" | "http"))
 }
 
 /// Returns the cluster's own storages. Those that suit the files of accounts come first.

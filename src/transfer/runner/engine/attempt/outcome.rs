@@ -14,7 +14,7 @@ use argosy_util::backoff;
 use futures_util::FutureExt;
 
 use super::Attempt;
-use crate::endpoint::{Handle, encode_version};
+use crate::endpoint::{Handle, OpenFile, encode_version};
 use crate::engine::queue::{Dependency, Shown};
 use crate::engine::triggers::Request;
 
@@ -271,6 +271,14 @@ impl Attempt<'_> {
                 if !self.has_noted_outage.load(Ordering::Relaxed) {
                     run.note_outage(self.config, Dependency::Source, self.config.source_storage(), &fault);
                 }
+
+                // A file can stay open for weeks, and must not keep the next scheduled run from starting.
+                let is_in_use = OpenFile::has_caused(&fault);
+                if is_in_use && !self.config.spec.has_batches() {
+                    run.queue.park(self.key);
+                }
+
+                self.set_in_use(is_in_use).boxed().await?;
                 return Ok(self.wait_for_outage(attempts));
             }
             Outcome::Retry { fault, attempts } => {

@@ -114,6 +114,18 @@ impl FileRecord {
 }
 
 impl Attempt<'_> {
+    /// Commits whether the file waits for another program, if that has changed.
+    pub(super) async fn set_in_use(&self, is_in_use: bool) -> Result<(), Fenced> {
+        let was_in_use = std::mem::replace(&mut self.record.details.lock().is_in_use, is_in_use);
+        if was_in_use != is_in_use
+            && let Some(record) = self.record.committed()
+        {
+            self.record.details.lock().troubled_since = Some(self.run.node.clock.now());
+            self.save(Some(&record)).await?;
+        }
+        Ok(())
+    }
+
     /// Returns what is stored for `record`.
     fn row(&self, record: &Record<Handle>) -> FileRow {
         let mut file = self.record.details.lock().clone();

@@ -51,7 +51,7 @@ pub(super) struct Active {
     pub outages: u32,
     /// Signals that another version may have arrived.
     pub has_deferred: Arc<Notify>,
-    /// Whether the attempt has left only the destinations of disabled partners.
+    /// Whether the file waits only for disabled partners or for another program.
     pub is_parked: bool,
     /// What the task delivers, once that is known.
     pub upload: Option<UploadKey>,
@@ -93,7 +93,7 @@ pub(super) struct Files {
     pub unstable: HashMap<FileKey, Unstable>,
     /// The time of each file's next attempt, and [`Active::outages`].
     pub retries: HashMap<FileKey, (Instant, u32)>,
-    /// Those of `retries` that wait only for disabled partners. The size of the records limits their number.
+    /// Those of `retries` that are parked. The size of the records limits their number.
     pub parked: HashSet<FileKey>,
     timers: BTreeSet<(Instant, FileKey)>,
     pub outages: BTreeMap<Dependency, Outage>,
@@ -319,7 +319,7 @@ impl Files {
         Some(active.has_deferred.clone())
     }
 
-    /// Returns the number of files that wait for another attempt, without those that wait only for disabled partners.
+    /// Returns the number of files that wait for another attempt, without the parked ones.
     pub(super) fn retrying(&self) -> usize {
         self.retries.len() - self.parked.len()
     }

@@ -106,7 +106,7 @@ pub(super) struct Load {
     pub queued: u64,
     /// The ready ones that did not fit into the last scan.
     pub overflow: u64,
-    /// Those that wait for another attempt, and not only for disabled partners.
+    /// Those that wait for another attempt, and are not [parked](Queue::park).
     pub retrying: usize,
     /// Those that have failed or are in doubt.
     pub held: u64,
@@ -268,7 +268,8 @@ impl Queue {
         }
     }
 
-    /// Notes that an active file waits only for disabled partners, so that it holds up neither other files nor the run.
+    /// Notes that an active file waits only for disabled partners or for another program, so that it holds up neither
+    /// other files nor the run.
     pub(super) fn park(&self, key: FileKey) {
         if let Some(active) = self.files.lock().active.get_mut(&key) {
             active.is_parked = true;

@@ -1,6 +1,6 @@
 //! What a storage can do, as far as that follows from its type and its settings.
 
-use super::{Storage, StorageBackend};
+use super::{SftpStorage, SmbStorage, Storage, StorageBackend};
 
 /// What code above the backends may rely on. It asks for these instead of the type of a storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,13 +91,15 @@ impl Storage {
         match &self.backend {
             StorageBackend::Posix(_) => FILE_SYSTEM,
             StorageBackend::S3(_) | StorageBackend::Azure(_) | StorageBackend::Gcs(_) => OBJECT_STORE,
-            StorageBackend::Sftp(sftp) => StorageCapabilities {
-                cheap_open: true,
-                keeps_times: true,
-                visible_uploads: true,
-                resumable_writes: !sftp.remote.ignore_sizes,
-                ..of_server(&sftp.remote)
-            },
+            StorageBackend::Sftp(SftpStorage { remote, .. }) | StorageBackend::Smb(SmbStorage { remote, .. }) => {
+                StorageCapabilities {
+                    cheap_open: true,
+                    keeps_times: true,
+                    visible_uploads: true,
+                    resumable_writes: !remote.ignore_sizes,
+                    ..of_server(remote)
+                }
+            }
             StorageBackend::Ftp(ftp) => {
                 let server = of_server(&ftp.remote);
                 let exact_sizes = server.exact_sizes && !ftp.ascii;

@@ -13,11 +13,11 @@ pub struct StorageLocation<'a> {
     pub type_name: &'static str,
     /// The URL of the service, unless it is the provider's default, or that of a WebDAV or HTTP server.
     pub endpoint: Option<&'a HttpUrl>,
-    /// The host and port of an SFTP or FTP server.
+    /// The host and port of an SFTP, FTP or SMB server.
     pub server: Option<(&'a Host, u16)>,
-    /// The Azure storage account, or the user name on a remote server. Empty for other types.
+    /// The Azure storage account, or the user name on a remote server other than SMB. Empty for other types.
     pub account: &'a str,
-    /// The bucket or container. Empty for other types.
+    /// The bucket, container or share. Empty for other types.
     pub bucket: &'a str,
     /// The root folder, or the prefix within the bucket.
     pub path: &'a str,
@@ -58,6 +58,11 @@ impl fmt::Display for StorageLocation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some((host, port)) = self.server {
             let host = normalize_host(host);
+            if !self.bucket.is_empty() {
+                let share = self.bucket.to_lowercase();
+                return write!(f, "{}://{host}:{port}/{share}/{}", self.type_name, self.path);
+            }
+
             let at = if self.account.is_empty() { "" } else { "@" };
             let home = if self.path.starts_with('/') { "" } else { "/~/" };
             return write!(

@@ -27,7 +27,7 @@ use crate::units::ByteSize;
 #[serde(default)]
 #[schemars(transform = make_type_optional)]
 pub struct Storage {
-    /// The tenant that it belongs to. Only for the types `sftp`, `ftp`, `webdav` and `http`.
+    /// The tenant that it belongs to. Only for the types `sftp`, `ftp`, `smb`, `webdav` and `http`.
     pub tenant: Option<Ref<Tenant>>,
     /// The partner whose server or bucket it is.
     pub partner: Option<Ref<Partner>>,
@@ -47,7 +47,7 @@ pub struct Storage {
     /// of devices such as NUL. By default clients cannot create them, and transfers percent-encode them.
     pub allow_unsafe_names: bool,
     /// A node is not ready while the storage has failed on it and is healthy on another node. Off by default for the
-    /// types `sftp`, `ftp`, `webdav` and `http`.
+    /// types `sftp`, `ftp`, `smb`, `webdav` and `http`.
     #[default(true)]
     #[schemars(extend("x-label" = "Required for a node to be ready"))]
     pub required: bool,
@@ -91,6 +91,8 @@ pub enum StorageBackend {
     Sftp(SftpStorage),
     /// A folder on an FTP server, with or without TLS.
     Ftp(FtpStorage),
+    /// A folder in a share of a Windows or Samba server.
+    Smb(SmbStorage),
     /// A folder on a WebDAV server.
     Webdav(HttpStorage),
     /// Files below a URL, which are read with `GET` and written with `PUT`.
@@ -160,7 +162,9 @@ Examples:
   argosy storage create files --root /srv/files/argosy --wait
   argosy storage create bucket --type s3 --region eu-central-1 --bucket acme-files \\
       --access-key-id AKIAEXAMPLE --secret-access-key-file secret.txt --wait
-  argosy storage create partner --type sftp --host sftp.example.org --username acme --generate-key",
+  argosy storage create partner --type sftp --host sftp.example.org --username acme --generate-key
+  argosy storage create finance --type smb --host files01.example.org --share finance \\
+      --username argosy@example.org --password-file password.txt",
         ..KindMetadata::new(
             "storage",
             "storages",
@@ -182,7 +186,7 @@ Examples:
 
     fn dependent_defaults(spec: &Value) -> Value {
         match spec["type"].as_str() {
-            Some("sftp" | "ftp" | "webdav" | "http") => json!({ "required": false }),
+            Some("sftp" | "ftp" | "smb" | "webdav" | "http") => json!({ "required": false }),
             _ => Value::Null,
         }
     }
@@ -205,6 +209,7 @@ Examples:
             StorageBackend::Gcs(gcs) => gcs.validate(),
             StorageBackend::Sftp(sftp) => sftp.validate(),
             StorageBackend::Ftp(ftp) => ftp.validate(),
+            StorageBackend::Smb(smb) => smb.validate(),
             StorageBackend::Webdav(http) | StorageBackend::Http(http) => http.validate(),
         }
     }
@@ -299,11 +304,12 @@ impl Storage {
         }
     }
 
-    /// Returns the settings that the types `sftp`, `ftp`, `webdav` and `http` share, if the storage has one of them.
+    /// Returns the settings that the types `sftp`, `ftp`, `smb`, `webdav` and `http` share, if the storage has one of them.
     pub fn remote(&self) -> Option<&RemoteSettings> {
         match &self.backend {
             StorageBackend::Sftp(sftp) => Some(&sftp.remote),
             StorageBackend::Ftp(ftp) => Some(&ftp.remote),
+            StorageBackend::Smb(smb) => Some(&smb.remote),
             StorageBackend::Webdav(http) | StorageBackend::Http(http) => Some(&http.remote),
             StorageBackend::Posix(_) | StorageBackend::S3(_) | StorageBackend::Azure(_) | StorageBackend::Gcs(_) => {
                 None
@@ -311,9 +317,9 @@ impl Storage {
         }
     }
 
-    /// Returns whether the storage is configured as case-insensitive, which only the type `posix` can be.
+    /// Returns whether the storage is known to ignore case: a share, or a folder that is configured so.
     pub fn ignores_case(&self) -> bool {
-        self.posix().is_some_and(|posix| posix.case_insensitive)
+        matches!(self.backend, StorageBackend::Smb(_)) || self.posix().is_some_and(|posix| posix.case_insensitive)
     }
 
     /// Returns where the files are. Two storages with the same location hold the same files.
@@ -335,12 +341,15 @@ impl Storage {
             StorageBackend::Gcs(gcs) => ("gcs", gcs.endpoint.as_ref(), "", &*gcs.bucket, &gcs.prefix),
             StorageBackend::Sftp(sftp) => ("sftp", None, user, "", &sftp.remote.root),
             StorageBackend::Ftp(ftp) => ("ftp", None, user, "", &ftp.remote.root),
+            // All users of a share see the same files.
+            StorageBackend::Smb(smb) => ("smb", None, "", &*smb.share, &smb.remote.root),
             StorageBackend::Webdav(http) => ("webdav", Some(&http.url), user, "", &http.remote.root),
             StorageBackend::Http(http) => ("http", Some(&http.url), user, "", &http.remote.root),
         };
         let server = match &self.backend {
             StorageBackend::Sftp(sftp) => Some((&sftp.host, sftp.port())),
             StorageBackend::Ftp(ftp) => Some((&ftp.host, ftp.port())),
+            StorageBackend::Smb(smb) => Some((&smb.host, smb.port())),
             _ => None,
         };
 

@@ -1,4 +1,4 @@
-//! The storages of the types `sftp`, `ftp`, `webdav` and `http`, whose files are on another server.
+//! The storages of the types `sftp`, `ftp`, `smb`, `webdav` and `http`, whose files are on another server.
 
 use argosy_util::crypto::sha256;
 use argosy_util::error::Message;
@@ -11,6 +11,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::{ClientTls, FieldError, Host, HttpUrl, Secret, split_host_port};
 use crate::ids::Name;
+use crate::path::windows;
 use crate::units::TimeSpan;
 
 /// The settings that all remote storages have.
@@ -18,10 +19,11 @@ use crate::units::TimeSpan;
 #[serde(default)]
 pub struct RemoteSettings {
     /// The folder on the server that holds the files. Unless it begins with `/`, it is relative to the login folder.
-    /// With a `url`, it is always relative to that.
+    /// With a `url` or a `share`, it is always relative to that.
     #[schemars(length(max = 1024), extend("x-label" = "Root folder"))]
     pub root: String,
-    /// The user name on the server. SFTP requires one; the other types log in anonymously without it.
+    /// The user name on the server. SFTP and SMB require one; the other types log in anonymously without it.
+    /// A Windows domain user is `DOMAIN\user` or `user@domain`.
     #[schemars(length(min = 1, max = 256))]
     pub username: Option<String>,
     /// The password on the server.
@@ -72,7 +74,7 @@ pub struct SftpStorage {
     /// The server's DNS name or IP address.
     #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
     pub host: Host,
-    /// The TCP port. The default is 22 for SFTP, 21 for FTP and 990 for FTP with implicit TLS.
+    /// The TCP port. The default is 22 for SFTP, 21 for FTP, 990 for FTP with implicit TLS and 445 for SMB.
     #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
     /// The host keys that the server may present, each as a fingerprint (`SHA256:...`) or a public key. Without one,
@@ -103,7 +105,7 @@ pub struct FtpStorage {
     /// The server's DNS name or IP address.
     #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
     pub host: Host,
-    /// The TCP port. The default is 22 for SFTP, 21 for FTP and 990 for FTP with implicit TLS.
+    /// The TCP port. The default is 22 for SFTP, 21 for FTP, 990 for FTP with implicit TLS and 445 for SMB.
     #[schemars(range(min = 1), extend("x-endpoint" = true))]
     pub port: Option<u16>,
     /// How the control and data connections are encrypted.
@@ -134,6 +136,27 @@ pub enum FtpSecurity {
     Implicit,
     /// No encryption, even for the password.
     None,
+}
+
+/// A folder in a share of a Windows or Samba server.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("required" = ["host", "share"]))]
+pub struct SmbStorage {
+    /// The server's DNS name or IP address.
+    #[schemars(length(min = 1, max = 253), extend("x-endpoint" = true))]
+    pub host: Host,
+    /// The TCP port. The default is 22 for SFTP, 21 for FTP, 990 for FTP with implicit TLS and 445 for SMB.
+    #[schemars(range(min = 1), extend("x-endpoint" = true))]
+    pub port: Option<u16>,
+    /// The name of the share, without the server and without a folder.
+    #[schemars(length(min = 1, max = 80), extend("x-endpoint" = true))]
+    pub share: String,
+    /// Encrypt the connection, and refuse a server that cannot. Otherwise it is signed, and encrypted if the server asks for it.
+    pub require_encryption: bool,
+    /// The settings that all remote storages have.
+    #[serde(flatten)]
+    pub remote: RemoteSettings,
 }
 
 /// A folder on a WebDAV or plain HTTP server.
@@ -294,6 +317,34 @@ impl FtpStorage {
         }
         self.tls.validate().map_err(|error| error.within("tls"))?;
         self.remote.validate()
+    }
+}
+
+impl SmbStorage {
+    /// Returns the configured port, or 445.
+    pub fn port(&self) -> u16 {
+        self.port.unwrap_or(445)
+    }
+
+    pub(super) fn validate(&mut self) -> Result<(), FieldError> {
+        if self.remote.username.is_none() {
+            return Err(FieldError::new("username", "is missing"));
+        }
+        if self.share.contains(['/', '\\']) {
+            let reason = Message::hinted("must be only the name of the share", "a folder in it goes in `root`");
+            return Err(FieldError::new("share", reason));
+        }
+
+        self.remote.root = self.remote.root.replace('\\', "/").trim_start_matches('/').to_owned();
+        self.remote.validate()?;
+
+        match self.remote.root.split('/').find_map(windows::obstacle) {
+            Some(reason) => Err(FieldError::new(
+                "root",
+                Message::new(format!("has a name that {reason}")),
+            )),
+            None => Ok(()),
+        }
     }
 }
 
