@@ -32,6 +32,7 @@ type Cli = argosy_cli::Cli<Command>;
 
 const PROGRAM: Program = Program {
     command: Cli::command,
+    openapi: Some(argosy_admin::openapi::document),
     admin_authority: |data| load_config(data).map(|config| admin_authority(&config)),
 };
 

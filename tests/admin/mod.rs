@@ -4,6 +4,7 @@ mod api;
 pub mod approval;
 mod changes;
 pub(super) mod events;
+mod generated_clients;
 mod history;
 mod openapi;
 mod port;

@@ -263,6 +263,19 @@ impl Victim {
     }
 }
 
+/// Returns an OpenAPI document in which no parameter is a reference.
+fn with_inline_parameters(document: &Value) -> Value {
+    let mut inlined = document.clone();
+    for methods in inlined["paths"].as_object_mut().unwrap().values_mut() {
+        for operation in methods.as_object_mut().unwrap().values_mut() {
+            for parameter in operation["parameters"].as_array_mut().unwrap() {
+                *parameter = argosy_model::openapi::resolve(document, parameter).clone();
+            }
+        }
+    }
+    inlined
+}
+
 /// Returns what an attack could have changed, as the owner sees it.
 fn state(cluster: &Cluster) -> Vec<Value> {
     let get = |path: &str, pointer: &str| {
@@ -315,7 +328,7 @@ fn no_operation_reaches_or_reveals_another_tenant() {
     let victim = populate(&cluster);
     let owner = cluster.api(0);
     let before = state(&cluster);
-    let document = owner.get("/api/v1/openapi.json").json();
+    let document = with_inline_parameters(&owner.get("/api/v1/openapi.json").json());
     let mut problems = Vec::new();
     let mut revealing = std::collections::BTreeSet::new();
     let mut streams = Vec::new();
@@ -433,7 +446,7 @@ fn objects_cannot_leave_their_tenant() {
         ("transfers", transfer(json!({"error_folder": {"path": "/victim"}})), OUTSIDE),
         ("transfers", transfer(json!({"after_script": "central"})), NOT_SHARED),
         ("transfers", transfer(json!({"steps": [{"type": "pgp-encrypt", "recipients": ["other"]}]})), NOT_SHARED),
-        ("storages", json!({"root": "/etc"}), "must be an SFTP, FTP, WebDAV or HTTP server"),
+        ("storages", json!({"root": "/etc"}), "must be an SFTP, FTP, SMB, WebDAV or HTTP server"),
         ("storages", server("127.0.0.1", true), "may not reach them"),
         ("event-handlers", json!({"action": {"type": "webhook", "url": "http://127.0.0.1/", "allow_private_network": true}}), "may not reach them"),
         ("event-handlers", json!({"action": {"type": "script", "script": "central"}}), NOT_SHARED),

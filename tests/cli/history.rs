@@ -198,12 +198,10 @@ fn list_filters_and_openapi_output_work() {
     assert!(names(&["account", "list", "--name", name, "--where", "enabled=true"]).is_empty());
     let unknown_field = run(&shared, &["account", "list", "--where", "colour=red"]).assert_failed();
     assert!(unknown_field.stderr.contains("enabled"), "{}", unknown_field.stderr);
-    assert_eq!(
-        run_json(&shared, &["generate", "openapi"])["openapi"]
-            .as_str()
-            .unwrap()
-            .split('.')
-            .next(),
-        Some("3")
-    );
+
+    let mut generate = crate::support::cluster::argosy();
+    generate.args(["generate", "openapi", "--data", "/nonexistent"]);
+    let printed = crate::support::process::run(generate, b"").assert_ok().stdout;
+    let printed: serde_json::Value = serde_json::from_str(&printed).unwrap();
+    assert!(printed == shared.api(0).get("/api/v1/openapi.json").json());
 }

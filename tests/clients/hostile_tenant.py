@@ -72,10 +72,16 @@ def own_objects():
     }
 
 
+def resolve(document, value):
+    if "$ref" not in value:
+        return value
+    section, name = value["$ref"].split("/")[-2:]
+    return document["components"][section][name]
+
+
 def example(document, schema):
     """Returns a value with the fields that `schema` requires."""
-    if "$ref" in schema:
-        return example(document, document["components"]["schemas"][schema["$ref"].split("/")[-1]])
+    schema = resolve(document, schema)
     if "enum" in schema:
         return random.choice(schema["enum"])
     if "properties" in schema:
@@ -88,7 +94,8 @@ def example(document, schema):
 
 
 def build_request(document, method, path, operation):
-    parameters = {parameter["name"]: parameter.get("schema", {}) for parameter in operation.get("parameters", [])}
+    declared = [resolve(document, parameter) for parameter in operation["parameters"]]
+    parameters = {parameter["name"]: parameter["schema"] for parameter in declared}
     target = re.sub(r"{(\w+)}", lambda match: str(example(document, parameters[match[1]])), path)
     if "path" in parameters and random.random() < 0.5:
         target += "?" + LONG_QUERY

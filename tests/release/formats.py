@@ -155,8 +155,8 @@ class Comparison:
             return added + [f"/{key}{problem}" for key in old for problem in self.compare(old[key], new.get(key), True)]
         if old is None:
             return []
-        if name in ("enum", "const", "default", "operationId", "format") or name == "type" and is_request:
-            return [f" lacks {item}" for item in values(old) - values(new)] + [" has changed"] * (name == "default" and old != new)
+        if name in ("enum", "const", "default", "x-default", "operationId", "tags", "format") or name == "type" and is_request:
+            return [f" lacks {item}" for item in values(old) - values(new)] + [" has changed"] * (name.endswith("default") and old != new)
         if name == "type":
             return [" has changed"] if not values(new) <= values(old) else []
         if name in ("oneOf", "anyOf", "allOf"):
@@ -171,13 +171,13 @@ class Comparison:
 
 def check_comparison(document):
     """Makes sure that the comparison notices each kind of incompatible change."""
-    group = lambda changed: changed["components"]["schemas"]["GroupPut"]["properties"]["spec"]
+    group = lambda changed: changed["components"]["schemas"]["GroupSpecInput"]
     for change in [
         lambda changed: changed["paths"]["/api/v1/status"].pop("get"),
         lambda changed: group(changed)["properties"].pop("groups"),
         lambda changed: group(changed)["properties"]["description"].update(type="integer"),
         lambda changed: group(changed)["properties"]["description"].update(maxLength=1),
-        lambda changed: group(changed)["properties"]["description"].update(default="other"),
+        lambda changed: group(changed)["properties"]["description"].update({"x-default": "other"}),
         lambda changed: changed["paths"]["/api/v1/status"]["get"].setdefault("parameters", []).append({"in": "query", "name": "new", "required": True}),
     ]:
         changed = copy.deepcopy(document)

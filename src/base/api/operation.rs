@@ -43,6 +43,10 @@ pub enum Requirement {
 
 /// Everything about an operation except its implementation.
 pub struct Declaration {
+    /// The name of the operation's type.
+    pub name: &'static str,
+    /// The path of the module that declares it.
+    pub module: &'static str,
     /// The HTTP method.
     pub method: &'static str,
     /// The path, with `{NAME}` for each path parameter. `{kind}` stands for the plural of each resource kind.
@@ -57,6 +61,8 @@ pub struct Declaration {
     pub parts: Vec<Part>,
     /// Returns the simplified schema of the response.
     pub response: fn() -> Value,
+    /// Returns the schema of the response with the names of its types.
+    pub response_definitions: fn() -> Value,
     /// Decodes a response, and discards it.
     #[cfg(test)]
     pub(crate) decode: fn(&[u8]) -> serde_json::Result<()>,
@@ -70,6 +76,8 @@ pub struct Part {
     pub name: &'static str,
     /// The simplified schema of its type.
     pub schema: Value,
+    /// Returns its schema with the names of its types.
+    pub definitions: fn() -> Value,
 }
 
 /// Where in an HTTP request a field of an operation is sent.
@@ -229,6 +237,8 @@ macro_rules! operations {
                 fn declaration() -> &'static $crate::operation::Declaration {
                     use $crate::operation::Declaration;
                     static DECLARATION: std::sync::LazyLock<Declaration> = std::sync::LazyLock::new(|| Declaration {
+                        name: stringify!($name),
+                        module: module_path!(),
                         method: stringify!($method),
                         path: $path,
                         requirement: operations!(@requirement $role),
@@ -238,8 +248,10 @@ macro_rules! operations {
                             place: $crate::operation::Place::$place,
                             name: stringify!($field),
                             schema: argosy_model::schema::of::<$type>(),
+                            definitions: argosy_model::schema::with_definitions::<$type>,
                         }),*],
                         response: argosy_model::schema::of::<$response>,
+                        response_definitions: argosy_model::schema::with_definitions::<$response>,
                         #[cfg(test)]
                         decode: |body| <$name as $crate::Operation>::decode_response(body).map(drop),
                     });

@@ -2,6 +2,8 @@
 //!
 //! Each API describes its own operations with these types.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
 const JSON: &str = "application/json";
@@ -120,11 +122,11 @@ impl OperationDoc {
     }
 
     /// Builds the OpenAPI Operation Object. `path_schema` returns the schema of a path parameter, given its name.
-    pub fn operation(&self, method: &str, path: &str, path_schema: impl Fn(&str) -> Value) -> Value {
+    ///
+    /// Generators name a function after `id`, and its module after `tag`.
+    pub fn operation(&self, id: &str, tag: &str, path: &str, path_schema: impl Fn(&str) -> Value) -> Value {
         let segments = path.split('/').skip(1);
-        let path_parameters = segments
-            .clone()
-            .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+        let path_parameters = segments.filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
         let mut parameters: Vec<_> = path_parameters
             .map(|name| parameter("path", name, path_schema(name), ""))
             .collect();
@@ -136,9 +138,9 @@ impl OperationDoc {
             responses.entry(status).or_insert_with(|| problem.clone());
         }
 
-        let id_parts: Vec<_> = segments.map(|segment| segment.trim_matches(['{', '}'])).collect();
         let mut operation = json!({
-            "operationId": format!("{}-{}", method.to_ascii_lowercase(), id_parts.join("-")),
+            "operationId": id,
+            "tags": [tag],
             "summary": self.summary,
             "parameters": parameters,
             "responses": responses,
@@ -159,6 +161,31 @@ pub fn schema_ref(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
+/// Returns the schema of a body that is a stream of bytes.
+pub fn binary_schema() -> Value {
+    json!({ "type": "string", "format": "binary" })
+}
+
+/// Joins the words of `name`, each with a capital: `host-key` becomes `HostKey`.
+pub fn pascal_case(name: &str) -> String {
+    let words = name.split(|character: char| !character.is_ascii_alphanumeric());
+    let words = words.filter_map(|word| word.split_at_checked(1));
+    words.map(|(first, rest)| first.to_uppercase() + rest).collect()
+}
+
+/// Like [`pascal_case`], but starts in lower case.
+pub fn camel_case(name: &str) -> String {
+    let mut name = pascal_case(name);
+    if let Some(first) = name.get_mut(..1) {
+        first.make_ascii_lowercase();
+    }
+    name
+}
+
+fn operations(paths: &Map<String, Value>) -> impl Iterator<Item = &Value> {
+    paths.values().filter_map(Value::as_object).flat_map(Map::values)
+}
+
 /// The OpenAPI document of one API.
 pub struct Document {
     /// The name of the API.
@@ -177,6 +204,11 @@ impl Document {
     /// Converts the document to JSON.
     pub fn into_json(self) -> Value {
         let security: Vec<_> = self.security_schemes.keys().map(|name| json!({ name: [] })).collect();
+        let tags: BTreeSet<_> = operations(&self.paths)
+            .filter_map(|operation| operation["tags"][0].as_str())
+            .collect();
+        let tags: Vec<_> = tags.iter().map(|name| json!({ "name": name })).collect();
+
         json!({
             "openapi": "3.1.0",
             "info": {
@@ -185,6 +217,7 @@ impl Document {
                 "description": self.description,
             },
             "security": security,
+            "tags": tags,
             "paths": self.paths,
             "components": {
                 "schemas": self.schemas,
@@ -198,21 +231,46 @@ impl Document {
     }
 }
 
-/// Checks a document for unresolved references and duplicate operation IDs. Returns the errors and the number of
-/// operations.
+/// Returns what `value` refers to in `document`, or `value` itself if it is no reference. A missing target is null.
+pub fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
+    let Some(reference) = value["$ref"].as_str() else {
+        return value;
+    };
+    let target = reference.strip_prefix('#').and_then(|target| document.pointer(target));
+    target.unwrap_or(&Value::Null)
+}
+
+/// Checks a document for what generators of clients reject. Returns the errors and the number of operations.
 pub fn lint_document(document: &Value) -> (Vec<String>, usize) {
     let mut errors = Vec::new();
-    let mut ids = std::collections::BTreeSet::new();
+    let mut ids = BTreeSet::new();
+    for operation in document["paths"].as_object().into_iter().flat_map(operations) {
+        let id = operation["operationId"].as_str().unwrap_or_default();
+        if id.is_empty() || id != camel_case(id) || !ids.insert(id) {
+            errors.push(format!("the operation ID `{id}` is not unique or not in camel case"));
+        }
+        if operation["tags"][0].as_str().is_none_or(str::is_empty) {
+            errors.push(format!("{id} has no tag"));
+        }
+
+        let mut seen = BTreeSet::new();
+        for parameter in operation["parameters"].as_array().into_iter().flatten() {
+            let parameter = resolve(document, parameter);
+            if !seen.insert((parameter["in"].as_str(), parameter["name"].as_str())) {
+                errors.push(format!("{id} declares {} twice", parameter["name"]));
+            }
+        }
+    }
+
     let mut pending = vec![document];
     while let Some(value) = pending.pop() {
         match value {
             Value::Object(map) => {
-                if let Some(Value::String(reference)) = map.get("$ref") {
-                    let target = reference.strip_prefix('#').and_then(|target| document.pointer(target));
-                    errors.extend(target.is_none().then(|| format!("unresolved reference {reference}")));
+                if resolve(document, value).is_null() {
+                    errors.push(format!("unresolved reference {}", value["$ref"]));
                 }
-                if let Some(Value::String(id)) = map.get("operationId") {
-                    errors.extend((!ids.insert(id)).then(|| format!("duplicate operation ID {id}")));
+                if value["items"] == true || crate::schema::properties(value).any(|(_, field)| *field == true) {
+                    errors.push(format!("a schema is `true` instead of an object in {value}"));
                 }
                 pending.extend(map.values());
             }
@@ -220,5 +278,6 @@ pub fn lint_document(document: &Value) -> (Vec<String>, usize) {
             _ => {}
         }
     }
+
     (errors, ids.len())
 }

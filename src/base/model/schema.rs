@@ -20,6 +20,11 @@ pub fn of<T: JsonSchema>() -> Value {
     schema
 }
 
+/// Returns the standard schema of `T`, whose `$defs` have the names of the types that [`of`] inlines.
+pub fn with_definitions<T: JsonSchema>() -> Value {
+    schemars::schema_for!(T).to_value()
+}
+
 fn simplify(schema: &mut Value) {
     let Value::Object(node) = schema else { return };
     if let Some(Value::Array(mut variants)) = node.remove("anyOf").or_else(|| node.remove("oneOf")) {

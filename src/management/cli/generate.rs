@@ -28,7 +28,7 @@ pub enum GenerateCommand {
     },
     /// Print the OpenAPI description of the admin API
     ///
-    /// This needs a running node, from which the description is fetched.
+    /// This needs no running node. With --server or --profile, and on Windows, it fetches the description from the cluster.
     Openapi,
 }
 
@@ -42,12 +42,17 @@ pub enum ShellArg {
 }
 
 impl GenerateCommand {
-    /// Runs the command. Only `openapi` needs a node.
+    /// Runs the command.
     pub fn run(self, global: &GlobalArgs, program: &Program) -> Result<(), CliError> {
         match self {
             Self::Completion { shell } => print_completion((program.command)(), shell),
             Self::Man { dir } => write_man_pages((program.command)(), &dir, global.output),
-            Self::Openapi => block_on(print_openapi(&Context::new(global)?)),
+            Self::Openapi => match program.openapi {
+                Some(document) if global.server.is_empty() && global.profile.is_none() => {
+                    output::print_value(global.output.or(Format::Json), &document())
+                }
+                _ => block_on(print_openapi(&Context::new(global)?)),
+            },
         }
     }
 }

@@ -99,6 +99,8 @@ pub struct Program {
     pub command: fn() -> clap::Command,
     /// Returns the `host:port` of the admin port of the node in a data directory.
     pub admin_authority: fn(&Path) -> Result<String, CliError>,
+    /// Returns the OpenAPI document of the admin API, if the program includes the server.
+    pub openapi: Option<fn() -> serde_json::Value>,
 }
 
 /// The commands that need no server code.

@@ -17,6 +17,7 @@ const STACK_BYTES: usize = 8 << 20;
 
 const PROGRAM: Program = Program {
     command: Cli::command,
+    openapi: None,
     admin_authority: |_| Err(needs_linux()),
 };
 

@@ -1,6 +1,6 @@
 //! Builds the OpenAPI 3.1 documents of the file and account APIs from the types that their handlers use.
 
-use argosy_model::openapi::{Document, OperationDoc};
+use argosy_model::openapi::{Document, OperationDoc, camel_case};
 use argosy_model::schema;
 use http::StatusCode;
 use schemars::generate::SchemaSettings;
@@ -43,12 +43,28 @@ impl DocumentBuilder {
         OperationDoc::without_content(summary, code, reason).response(code, reason, schema)
     }
 
-    /// Adds an operation for each of `methods`. `path` is relative to the prefix.
-    pub fn add(&mut self, methods: &[&str], path: &str, doc: OperationDoc) {
+    /// Adds an operation for each of `methods`. `path` is relative to the prefix, and its first word is the tag.
+    ///
+    /// `name` becomes the ID of the first operation. Those of the others end in their method.
+    pub fn add(&mut self, name: &str, methods: &[&str], path: &str, doc: OperationDoc) {
+        let tag = path.split(['/', '.']).nth(1).unwrap_or_default();
         let path = format!("{}{path}", self.prefix);
         let operations = self.paths.entry(&path).or_insert(Value::Null);
-        for method in methods {
-            operations[method.to_ascii_lowercase()] = doc.operation(method, &path, self.path_schema);
+
+        for (index, method) in methods.iter().enumerate() {
+            let method = method.to_ascii_lowercase();
+            let suffix = if index == 0 { "" } else { &method };
+            let id = camel_case(&format!("{name}_{suffix}"));
+
+            let mut operation = doc.operation(&id, tag, &path, self.path_schema);
+            if method == "head" {
+                // A generated client would try to decode the body, which a response to HEAD lacks.
+                for (_, response) in operation["responses"].as_object_mut().into_iter().flatten() {
+                    let description = response["description"].as_str().unwrap_or("The request failed");
+                    *response = json!({ "description": description });
+                }
+            }
+            operations[method] = operation;
         }
     }
 

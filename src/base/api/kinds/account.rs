@@ -41,6 +41,7 @@ pub struct Input {
 #[derive(Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[allow(missing_docs, reason = "the names describe the variants")]
+#[schemars(rename = "StringOr{T}")]
 pub enum ShortForm<T> {
     Short(String),
     Full(T),

@@ -20,7 +20,7 @@ pub mod storage;
 use std::sync::OnceLock;
 
 use argosy_model::catalog::{self, Kind, Registered, Secret, Spec};
-use argosy_model::schema::{is_required, of, properties, retain};
+use argosy_model::schema::{is_required, of, properties, retain, with_definitions};
 use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -46,6 +46,14 @@ macro_rules! extended {
             type Input = $input;
             type Output = $output;
         })*
+
+        /// Returns the schemas of the additional input and output of `kind`, with the names of their types.
+        pub fn additional_definitions(kind: Kind) -> (Value, Value) {
+            match kind {
+                $(Kind::$kind => (with_definitions::<$input>(), with_definitions::<$output>()),)*
+                _ => Default::default(),
+            }
+        }
 
         /// Returns the schemas of the additional input and output of `kind`.
         fn additional_schemas(kind: Kind) -> (Value, Value) {

@@ -66,6 +66,7 @@ pub enum DoctorSeverity {
 
 /// The result of one check.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DoctorCheck")]
 pub struct CheckResult {
     /// A stable name, such as `disk-space`.
     pub name: String,

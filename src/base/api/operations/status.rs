@@ -220,6 +220,7 @@ pub enum ClusterState {
 
 /// A problem or a warning, with the object that it is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StatusFinding")]
 pub struct Finding {
     /// Whether it makes the cluster degraded.
     pub severity: Severity,
@@ -240,6 +241,7 @@ pub struct Finding {
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(rename = "StatusSeverity")]
 pub enum Severity {
     /// The cluster is degraded.
     Problem,

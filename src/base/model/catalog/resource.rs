@@ -213,6 +213,13 @@ macro_rules! registry {
                 }
             }
 
+            /// Returns the schema of the kind's spec with the names of its types.
+            pub fn definitions(self) -> Value {
+                match self {
+                    $(Self::$type => $crate::schema::with_definitions::<$type>(),)*
+                }
+            }
+
             /// Deserializes a spec of this kind. The error has the path of the field that failed.
             ///
             /// This is not generic, because each further deserializer would compile the code of every kind again.

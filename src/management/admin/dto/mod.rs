@@ -319,7 +319,13 @@ fn derived_filters(kind: Kind) -> Vec<Filter> {
         }),
     });
 
-    by_field.chain(by_reference).collect()
+    let mut filters: Vec<_> = by_field.collect();
+    for filter in by_reference {
+        if filters.iter().all(|other| other.name != filter.name) {
+            filters.push(filter);
+        }
+    }
+    filters
 }
 
 /// Appends a field to a dotted path.

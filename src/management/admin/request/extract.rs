@@ -35,7 +35,10 @@ pub(super) async fn parts(
 
     let mut values = Vec::new();
     let mut bytes = Bytes::new();
-    for Part { place, name, schema } in &operation.parts {
+    for Part {
+        place, name, schema, ..
+    } in &operation.parts
+    {
         values.push(match place {
             Place::Path => check_parameters(schema, scalar(schema, segments.remove(*name).unwrap_or_default()), name)?,
             Place::Query => check_parameters(schema, take_query(schema, &mut query)?, "")?,

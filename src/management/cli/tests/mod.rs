@@ -32,6 +32,7 @@ type Cli = crate::Cli<standalone::Command>;
 
 const PROGRAM: Program = Program {
     command: Cli::command,
+    openapi: None,
     admin_authority: |_| Ok("localhost:8443".to_owned()),
 };
 

@@ -38,6 +38,7 @@ const DESCRIPTION: &str = "Lets an account manage its own tokens, SSH keys, pass
 type Handler = for<'a> fn(&'a Call<'a>, &'a mut Incoming) -> BoxFuture<'a, Result<Response, ErrorResponse>>;
 
 struct Operation {
+    name: &'static str,
     method: &'static str,
     /// `/RESOURCE` or `/RESOURCE/{ITEM}`, relative to [`PREFIX`].
     path: &'static str,
@@ -52,6 +53,7 @@ macro_rules! operations {
         $method:ident $path:literal => $handler:ident($($request:ty)?) -> $status:ident $response:ty;
     )*) => {
         static OPERATIONS: &[Operation] = &[$(Operation {
+            name: stringify!($handler),
             method: stringify!($method),
             path: $path,
             describe: |api| {
@@ -98,7 +100,7 @@ static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
     });
     for operation in OPERATIONS {
         let doc = (operation.describe)(&mut api);
-        api.add(&[operation.method], operation.path, doc);
+        api.add(operation.name, &[operation.method], operation.path, doc);
     }
     api.finish("Argosy account API", DESCRIPTION, &[("password", "basic")])
 });

@@ -4,7 +4,7 @@
 
 use std::sync::LazyLock;
 
-use argosy_model::openapi::OperationDoc;
+use argosy_model::openapi::{OperationDoc, binary_schema};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -46,23 +46,33 @@ fn document() -> Value {
     add_uploads(&mut api);
 
     let list = api.returning::<ShareList>(StatusCode::OK, "List the account's unexpired share links");
-    api.add(&["GET", "HEAD"], shares::PATH, list);
+    api.add("list_shares", &["GET", "HEAD"], shares::PATH, list);
     let create = api.returning::<CreatedShare>(StatusCode::CREATED, "Create a download link or an upload request");
-    api.add(&["POST"], shares::PATH, create.body(request_schema::<CreateShare>()));
+    api.add(
+        "create_share",
+        &["POST"],
+        shares::PATH,
+        create.body(request_schema::<CreateShare>()),
+    );
     let revoke = OperationDoc::without_content("Revoke a link and end its uploads and downloads", "204", "Revoked");
-    api.add(&["DELETE"], "/shares/{share}", revoke);
+    api.add("revoke_share", &["DELETE"], "/shares/{share}", revoke);
 
-    let zip = |summary| OperationDoc::with_media_type(summary, "application/zip", json!({}));
+    let zip = |summary| OperationDoc::with_media_type(summary, "application/zip", binary_schema());
     let get = zip("Download files and folders as a streamed ZIP archive");
     let get = get.response("414", "The paths do not fit in a URL; use POST", None);
-    api.add(&["GET", "HEAD"], archive::PATH, with_query::<ArchiveQuery>(get));
+    api.add(
+        "download_archive",
+        &["GET", "HEAD"],
+        archive::PATH,
+        with_query::<ArchiveQuery>(get),
+    );
     let post = zip("Download a ZIP archive of more paths than fit in a URL");
     let form = request_schema::<ArchiveQuery>();
     let post = post.body_as(&["application/x-www-form-urlencoded"], form, true);
-    api.add(&["POST"], archive::PATH, post);
+    api.add("download_large_archive", &["POST"], archive::PATH, post);
 
     let get = OperationDoc::new("Get this OpenAPI document", json!({ "type": "object" }));
-    api.add(&["GET", "HEAD"], PATH, get);
+    api.add("get_document", &["GET", "HEAD"], PATH, get);
     let schemes = [("password", "basic"), ("token", "bearer")];
     api.finish("Argosy file API", DESCRIPTION, &schemes)
 }
@@ -84,9 +94,9 @@ fn add_tree(api: &mut DocumentBuilder) {
 
     let summary = "Download a file or list a folder (paginated, or streamed with `Accept: application/x-ndjson`)";
     let metadata = json!({ "anyOf": [api.schema::<Folder>(), api.schema::<Entry>()] });
-    let get = OperationDoc::with_media_type(summary, OCTET_STREAM, json!({}))
+    let get = OperationDoc::with_media_type(summary, OCTET_STREAM, binary_schema())
         .alternative_media_type("application/json", metadata)
-        .alternative_media_type(list::NDJSON, json!({}))
+        .alternative_media_type(list::NDJSON, binary_schema())
         .header("Range", text(), "One or more byte ranges of the file.")
         .header(
             "If-Range",
@@ -100,7 +110,7 @@ fn add_tree(api: &mut DocumentBuilder) {
         )
         .response("206", "The requested ranges", None)
         .response("304", "The file has not been modified", None);
-    api.add(&["GET", "HEAD"], TREE, with_query::<ReadQuery>(get));
+    api.add("read_entry", &["GET", "HEAD"], TREE, with_query::<ReadQuery>(get));
 
     let put = change("Upload a file atomically", "201", "The file was created")
         .response("204", "The file was replaced", None)
@@ -110,15 +120,25 @@ fn add_tree(api: &mut DocumentBuilder) {
             text(),
             "Expected digest of the content (RFC 9530), using sha-256 or sha-512.",
         );
-    api.add(&["PUT"], TREE, put.body_as(&[OCTET_STREAM], json!({}), true));
+    api.add(
+        "upload_file",
+        &["PUT"],
+        TREE,
+        put.body_as(&[OCTET_STREAM], binary_schema(), true),
+    );
 
     let summary = "Create a folder, or move or copy a file or folder";
     let post = change(summary, "201", "Created; `Location` contains the new URL");
-    api.add(&["POST"], TREE, with_query::<PostQuery>(post));
+    api.add("create_entry", &["POST"], TREE, with_query::<PostQuery>(post));
     let delete = change("Delete a file or folder", "204", "Deleted");
-    api.add(&["DELETE"], TREE, with_query::<DeleteQuery>(delete));
+    api.add("delete_entry", &["DELETE"], TREE, with_query::<DeleteQuery>(delete));
     let patch = api.returning::<Entry>(StatusCode::OK, "Set the modification time or permission bits");
-    api.add(&["PATCH"], TREE, patch.body(request_schema::<SetAttributes>()));
+    api.add(
+        "set_attributes",
+        &["PATCH"],
+        TREE,
+        patch.body(request_schema::<SetAttributes>()),
+    );
 }
 
 /// Adds the operations defined by tus 1.0.
@@ -137,8 +157,8 @@ fn add_uploads(api: &mut DocumentBuilder) {
         )
         .header("Upload-Length", bytes(), "Total size in bytes, unless it is deferred.")
         .header("Upload-Defer-Length", only("1"), "A later request provides the size.")
-        .body_as(&[tus::OFFSET_OCTET_STREAM], json!({}), false);
-    api.add(&["POST"], tus::PATH, create);
+        .body_as(&[tus::OFFSET_OCTET_STREAM], binary_schema(), false);
+    api.add("create_upload", &["POST"], tus::PATH, create);
 
     let summary = "Append data to an upload; the file is published after the last byte";
     let append = operation(summary, "204", "The data was stored")
@@ -153,14 +173,14 @@ fn add_uploads(api: &mut DocumentBuilder) {
             text(),
             "The algorithm (sha256, sha512, sha1 or md5), a space, and the Base64-encoded checksum.",
         )
-        .body_as(&[tus::OFFSET_OCTET_STREAM], json!({}), true);
-    api.add(&["PATCH"], UPLOAD, append);
+        .body_as(&[tus::OFFSET_OCTET_STREAM], binary_schema(), true);
+    api.add("append_to_upload", &["PATCH"], UPLOAD, append);
 
     let outcome = "`Upload-Offset` contains the number of bytes received";
     let offset = operation("Get the offset of an upload", "200", outcome);
-    api.add(&["HEAD"], UPLOAD, offset);
+    api.add("get_upload_offset", &["HEAD"], UPLOAD, offset);
     let cancel = operation("Cancel an upload and discard its data", "204", "Deleted");
-    api.add(&["DELETE"], UPLOAD, cancel);
+    api.add("cancel_upload", &["DELETE"], UPLOAD, cancel);
 }
 
 #[cfg(test)]
