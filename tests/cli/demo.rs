@@ -248,7 +248,7 @@ fn test_and_delete_partners(dir: &Path) {
         std::fs::metadata(dir.join("files/bank-server/in/PAY-0311.csv.pgp")).map_err(|error| error.to_string())
     });
     eventually("the renamed file is delivered", STARTUP_TIMEOUT, || {
-        std::fs::metadata(dir.join("files/erp/globex/PO-7700.csv")).map_err(|error| error.to_string())
+        std::fs::metadata(dir.join("files/erp/globex/inbox/PO-7700.csv")).map_err(|error| error.to_string())
     });
     for partner in ["acme", "bank", "globex"] {
         wait_for_health(dir, partner, "healthy");

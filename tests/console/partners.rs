@@ -1,14 +1,19 @@
 //! The pages of partners, from the wizard to the deletion.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::time::Duration;
 
 use argosy_remote::testing::sftp::Sshd;
+use argosy_remote::testing::smb::Samba;
 use serde_json::Value;
 
 use super::Console;
 use crate::partners::lifecycle::{Interface, assert_lifecycle};
+use crate::partners::our_side::{collect, start_on_encrypted_bucket, upload};
 use crate::support::account::{public_key, test_key};
-use crate::support::{Cluster, concurrent_guard};
+use crate::support::gnupg::GnuPg;
+use crate::support::{Cluster, concurrent_guard, eventually};
 
 struct PartnerPages {
     console: Console,
@@ -182,4 +187,67 @@ fn three_partners_come_and_go_in_the_console() {
     pages.console.open("/console/rotations/pgp-keys/bank-ours");
     pages.console.wait_for_text("Prepare");
     pages.audit("rotation");
+}
+
+#[test]
+#[ignore = "full: starts Chromium, and waits a minute for a file on a share"]
+fn one_wizard_sets_up_both_ends_of_a_route() {
+    let _guard = concurrent_guard();
+    let cluster = start_on_encrypted_bucket("both-ends");
+    let mut pages = PartnerPages {
+        console: Console::sign_in(&cluster, "owner"),
+        audited: BTreeSet::new(),
+    };
+
+    let share = Samba::start();
+    let bank = Sshd::start();
+    let gpg = GnuPg::create();
+    gpg.run("gpg --passphrase= --quick-generate-key treasury future-default");
+
+    let choices = [
+        "We connect to them",
+        "We send files",
+        "A server or share of ours",
+        "It is new",
+        "Encrypt with OpenPGP",
+    ];
+    let fields: [(&str, &str); 8] = [
+        ("Address", &bank.address.to_string()),
+        ("Our user name", Sshd::USER),
+        ("Our password", Sshd::PASSWORD),
+        ("Our server", "finance"),
+        ("Its address", &format!("smb://{}/{}", share.address, Samba::SHARE)),
+        ("User name there", Samba::USER),
+        ("Password", Samba::PASSWORD),
+        ("Their OpenPGP key", &gpg.run("gpg --export --armor treasury")),
+    ];
+    pages.onboard("bank", &choices, &fields, "finance:/bank/outbox");
+
+    let payment = share.root().join("bank/outbox/pay.csv");
+    fs::write(&payment, "pay 12").unwrap();
+
+    let key = public_key(test_key(0));
+    let fields = [
+        ("Public key", key.as_str()),
+        ("Our account", "erp"),
+        ("Its SSH public key", &key),
+    ];
+    pages.onboard("acme", &["It is new"], &fields, "/acme/inbox");
+
+    upload(&cluster, "acme", "inbox/order.csv", "order");
+    assert_eq!(collect(&cluster, "erp", "acme/inbox/order.csv"), "order");
+    assert!(pages.show("acme").contains("download by erp"));
+
+    let delivered = bank.home().join("pay.csv.pgp");
+    eventually("the bank has the payment", Duration::from_secs(180), || {
+        fs::metadata(&delivered).map_err(|error| error.to_string())
+    });
+    assert_eq!(
+        gpg.run(&format!("gpg --skip-verify --decrypt {}", delivered.display())),
+        "pay 12"
+    );
+
+    let tested = pages.test("bank");
+    assert!(tested.contains("finance:/bank/outbox exists"), "{tested}");
+    assert!(!payment.exists());
 }

@@ -4,4 +4,5 @@ mod alerts;
 mod create;
 mod delete;
 pub mod lifecycle;
+pub mod our_side;
 mod rotate;

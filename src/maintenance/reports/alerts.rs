@@ -138,7 +138,10 @@ impl Wording<'_> {
             Cause::Infected => format!("{files} from {party} {} malware", verb("contains", "contain")),
             Cause::Refused => format!("We refused {files} from {party}"),
             Cause::Unmatched => format!("No transfer takes {of_party}"),
-            Cause::Incomplete => format!("{of_party} {} for a marker or a batch", verb("waits", "wait")),
+            Cause::Incomplete => format!(
+                "{of_party} {} for a marker, a batch or a program",
+                verb("waits", "wait")
+            ),
             Cause::Interrupted => format!("{} did not finish uploading {files}", self.actor()),
             Cause::TemporaryName if subject.kind == Kind::Storage => {
                 format!("An administrator left {of_party} under a temporary name")
@@ -151,6 +154,9 @@ impl Wording<'_> {
                 "{files} {} because {subject} runs only on request",
                 verb("waits", "wait")
             ),
+            Cause::Uncollected if self.view.partner_of(subject.kind, subject.name.as_str()).is_none() => {
+                format!("Our {subject} has not collected {of_party}")
+            }
             Cause::Uncollected => format!("{} has not collected {files}", self.actor()),
             Cause::Unknown => format!("{} needs attention", capitalize(subject)),
         }
@@ -180,7 +186,7 @@ impl Wording<'_> {
                 "Nothing moves until a transfer has this folder as its source, or the file is moved"
             }
             Cause::Unmatched => "Nothing moves until the name or the filter is changed",
-            Cause::Incomplete => "Nothing moves until the missing files arrive",
+            Cause::Incomplete => "Nothing moves until the missing files arrive, or the open file is closed",
             Cause::TemporaryName => "Nothing moves until the name is changed; the content may be incomplete",
             Cause::LoginFailed => "This ends with the next successful login",
             Cause::Held => "Nothing is sent until an administrator other than the sender releases it",

@@ -70,6 +70,8 @@ pub struct Places {
     partners: BTreeMap<String, String>,
     /// The company of each account that belongs to a partner.
     companies: BTreeMap<String, String>,
+    /// For each account of ours, the folders of the partners that it serves.
+    served: BTreeMap<String, Vec<Location>>,
     disabled_partners: BTreeSet<String>,
     /// The storages of those partners.
     disabled_storages: BTreeSet<String>,
@@ -179,8 +181,15 @@ impl Places {
         }
 
         let folders: Vec<StorageFolder> = decode_field!(partner.spec, Partner, folders).unwrap_or_default();
+        let ours = decode_field!(partner.spec, Partner, our_accounts).unwrap_or_default();
         for folder in folders {
             let location = Location::new(folder.storage.as_str(), &folder.path.to_string());
+            for account in &ours {
+                self.served
+                    .entry(account.name().to_string())
+                    .or_default()
+                    .push(location.clone());
+            }
             self.add_folder(location, Owner::Partner(company.clone()));
         }
         self.partners.insert(partner.name.to_string(), company);
@@ -200,6 +209,13 @@ impl Places {
     fn add_account(&mut self, account: &Object) {
         let home = Location::new(&account.spec.text("home.storage"), &account.spec.text("home.folder"));
         let Some(company) = self.company_of(account) else {
+            // A partner's folder in this home is our end of the route, so it is named after the account.
+            for folder in self.served.remove(account.name.as_str()).unwrap_or_default() {
+                if folder.storage == home.storage && folder.folders.starts_with(&home.folders) {
+                    self.owners.remove(&folder);
+                }
+            }
+
             self.add_folder(home, Owner::Named(account.name.to_string()));
             return;
         };

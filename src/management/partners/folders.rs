@@ -20,7 +20,7 @@ use crate::health::is_as2_only;
 use crate::scope::Scope;
 
 /// The name of a file that no grant singles out.
-const ANY_NAME: &[u8] = b"any file";
+pub(crate) const ANY_NAME: &[u8] = b"any file";
 
 /// The permissions of an account.
 struct Member {

@@ -17,6 +17,7 @@ use argosy_util::error::Message;
 
 use crate::alerts::{AlertEntry, AlertReader, hidden_alert, severity};
 use crate::folders;
+use crate::our_side;
 use crate::scope::Scope;
 
 /// Maximum length of a list in the status or the test of a partner.
@@ -246,6 +247,12 @@ impl Facts {
         }
 
         checks.extend(folders::check(&self.view, partner, scope));
+
+        for name in &partner.spec.our_accounts {
+            let account = self.view.accounts.get(name.name());
+            checks.extend(account.map(|account| self.check_account(partner, &account)));
+        }
+        checks.extend(our_side::check_folders(&self.view, partner));
 
         for key in scope.key_uses.keys().filter_map(|name| self.view.pgp_keys.get(name)) {
             if key.spec.revoked {

@@ -9,6 +9,7 @@ pub mod disabled;
 pub mod files;
 pub mod folders;
 pub mod health;
+pub mod our_side;
 pub mod scope;
 pub mod sheet;
 pub mod status;

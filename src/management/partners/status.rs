@@ -1,14 +1,15 @@
 //! Describes the health of all partners, and the state and the routes of one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::partners::{Connection, FileRoute, PartnerCredential, PartnerStatus, PartnerSummaries, PartnerSummary};
 use argosy_model::access::Access;
 use argosy_model::catalog::{
-    Kind, Object, ObjectKey, Partner, Pausable, StoragePath, Transfer, TransferDestination, View,
+    Kind, Object, ObjectKey, Operation, Partner, Pausable, StoragePath, Transfer, TransferDestination, View,
 };
 
 use crate::health::{self, Facts};
+use crate::our_side::{self, OurFolder};
 use crate::scope::{Scope, Scopes, folders_of};
 
 /// Returns the health and the most urgent problem of each partner.
@@ -131,18 +132,30 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
         }
     }
 
+    let ours = our_side::folders(view, partner);
     for (name, destinations) in &scope.transfers {
         routes.extend(view.transfers.get(name).map(|transfer| FileRoute {
             object: ObjectKey::new(Kind::Transfer, name).into(),
             shared: !scope.owns(Kind::Transfer, name),
-            paths: paths(&transfer.spec, destinations),
+            paths: paths(&transfer.spec, destinations, &ours),
             folders: route_folders(&transfer.spec, destinations),
             state: facts.transfers.get(name).copied(),
         }));
     }
 
     routes.retain(|route| !route.paths.is_empty());
-    routes.sort_by_key(|route| route.shared);
+
+    // A transfer that continues another one comes after it.
+    let ends = BTreeSet::from_iter(
+        routes
+            .iter()
+            .flat_map(|route| &route.paths)
+            .filter_map(|path| path.last().cloned()),
+    );
+    routes.sort_by_key(|route| {
+        let mut starts = route.paths.iter().filter_map(|path| path.first());
+        (route.shared, starts.any(|start| ends.contains(start)))
+    });
     routes
 }
 
@@ -156,17 +169,25 @@ fn route_folders(transfer: &Transfer, destinations: &[TransferDestination]) -> B
     folders
 }
 
-fn paths(transfer: &Transfer, destinations: &[TransferDestination]) -> Vec<Vec<String>> {
-    let source = StoragePath::new(&transfer.source.storage, &transfer.source.path).to_string();
+fn paths(transfer: &Transfer, destinations: &[TransferDestination], ours: &[OurFolder]) -> Vec<Vec<String>> {
+    let source = StoragePath::new(&transfer.source.storage, &transfer.source.path);
     if destinations.is_empty() {
-        return vec![vec![source, "removal of old files".to_owned()]];
+        return vec![vec![source.to_string(), "removal of old files".to_owned()]];
     }
+
     let path = |destination: &TransferDestination| {
-        let mut path = vec![source.clone()];
+        let uploader = our_side::account_at(ours, &source, Operation::Write);
+        let mut path = Vec::from_iter(uploader.map(|account| format!("upload by {account}")));
+        path.push(source.to_string());
+
         path.extend(transfer.batch.zip.as_ref().map(|_| "zip".to_owned()));
         let steps = transfer.steps.iter().chain(&destination.steps);
         path.extend(steps.map(|step| step.type_name().to_owned()));
         path.push(destination.label());
+
+        let target = StoragePath::new(&destination.storage_name(), &destination.path);
+        let collector = our_side::account_at(ours, &target, Operation::Read);
+        path.extend(collector.map(|account| format!("download by {account}")));
         path
     };
     destinations.iter().map(path).collect()

@@ -27,12 +27,26 @@ pub fn others_in<'a>(
     let own = partner_of(key);
     let is_other = move |user: &FolderUser| user.key != *key && (own.is_none() || partner_of(&user.key) != own);
 
+    let parent = folder.clone();
     let place = view.place(folder);
     let owners = view.folder_users(folder, &[Relation::Above], &[Role::Owner]);
     let owners = owners.filter(move |owner| owner.place.contains(&place));
     owners
         .chain(view.users_within(folder, &[Role::Owner, Role::Home]))
         .filter(is_other)
+        .filter(move |user| !is_provided_for(view, user, key, &parent))
+}
+
+/// Returns whether `owner` is a partner's folder directly in `home`, and the partner has `key` in `our_accounts`.
+fn is_provided_for(view: &View, owner: &FolderUser, key: &ObjectKey, home: &StoragePath) -> bool {
+    if owner.key.kind != Kind::Partner || key.kind != Kind::Account {
+        return false;
+    }
+
+    let folder = &owner.used.folder;
+    let is_in_home = folder.storage == home.storage && folder.path.parent().as_ref() == Some(&home.path);
+    let partner = view.partners.get(&owner.key.name);
+    is_in_home && partner.is_some_and(|partner| partner.spec.our_accounts.iter().any(|name| *name == key.name))
 }
 
 /// Returns whether `spec` has a home to which no grant can apply.

@@ -36,7 +36,6 @@ const SAMPLES: &[(&str, &[u8])] = samples![
     "invoices/INV-1041.pdf",
     "orders/PO-7730.csv",
     "orders/PO-7731.csv",
-    "payments/PAY-0311.csv",
     "reports/stock-levels.json",
     "price-list.csv",
     "shipments.svg",
@@ -140,9 +139,17 @@ impl Demo {
         if self.dir.join(PASSWORD_FILE).exists() {
             return Ok(());
         }
-        for folder in ["partners/acme/inbox", "partners/globex/inbox", "bank-server/in"] {
+        for folder in [
+            "partners/acme/inbox",
+            "partners/globex/inbox",
+            "bank-server/in",
+            "erp/bank/outbox",
+        ] {
             sys::create_private_dir(&self.dir.join("files").join(folder))?;
         }
+        let payment = include_bytes!("samples/payments/PAY-0311.csv");
+        sys::write_file(&self.dir.join("files/erp/bank/outbox/PAY-0311.csv"), payment, 0o644)?;
+
         let home = self.dir.join("files/demo");
         for folder in ["inbox", "outbox", "uploads"] {
             sys::create_private_dir(&home.join(folder))?;

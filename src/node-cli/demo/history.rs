@@ -163,10 +163,10 @@ impl History<'_> {
         let put = |folder: &str| -> Result<TransferredFile> {
             Ok(TransferredFile {
                 target_storage: Some(storage.clone()),
-                target: Some(self.store(&order, &format!("/{folder}/{account}"))?),
+                target: Some(self.store(&order, folder)?),
                 sha256: Some(order.sha256()),
                 origin: Box::new(FileOrigin::new(tracking.as_ref(), &self.view)),
-                destinations: vec![format!("files:/erp/{account}")],
+                destinations: vec![format!("files:/erp/{account}/inbox")],
                 ..TransferredFile::new(
                     format!("{account}-in").parse()?,
                     StoragePath::new(&storage, &order.source()?),
@@ -175,9 +175,11 @@ impl History<'_> {
             })
         };
         let events = [
-            Event::TransferDelivered { file: put("erp")? },
+            Event::TransferDelivered {
+                file: put(&format!("/erp/{account}/inbox"))?,
+            },
             Event::TransferCompleted {
-                file: put("archive")?,
+                file: put(&format!("/archive/{account}"))?,
                 action: SourceAction::Archived,
             },
         ];

@@ -73,11 +73,28 @@
     source: { storage: files, path: /demo/inbox, include: ["*.pdf"] }
     destinations: [{ storage: files, path: /demo/outbox, overwrite: rename }]
     after: archive
+# Our side of every route. It sees a folder for each partner.
+- kind: account
+  name: erp
+  spec:
+    description: Our ERP system
+    password: {{password}}
+    keys: [{{public-key}}]
+    allow_nested_homes: true
+    home:
+      storage: files
+      folder: /erp
+      grants:
+        - { path: /, allow: [list] }
+        - { glob: /*/inbox/*, allow: [read, delete] }
+        - { glob: /*/outbox/*, allow: [write, rename] }
 # A healthy drop box. history.rs invents a day of orders for it and for the next partner.
 - kind: partner
   name: acme
   spec:
     company: Acme Corp
+    folders: [{ storage: files, path: /partners/acme }, { storage: files, path: /erp/acme }]
+    our_accounts: [erp]
     contacts: [{ name: Ann Lee, email: edi@acme.example }]
 - kind: account
   name: acme
@@ -94,7 +111,7 @@
   spec:
     partner: acme
     source: { storage: files, path: /partners/acme/inbox }
-    destinations: [{ storage: files, path: /erp/acme, overwrite: rename }]
+    destinations: [{ storage: files, path: /erp/acme/inbox, overwrite: rename }]
     after: archive
     archive: { path: /archive/acme }
     error_folder: { path: /failed/acme }
@@ -106,6 +123,8 @@
   name: globex
   spec:
     company: Globex Inc
+    folders: [{ storage: files, path: /partners/globex }, { storage: files, path: /erp/globex }]
+    our_accounts: [erp]
     contacts: [{ name: Raj Patel, email: edi@globex.example }]
 - kind: account
   name: globex
@@ -123,7 +142,7 @@
     partner: globex
     source: { storage: files, path: /partners/globex/inbox, include: ["PO-*"] }
     trigger: { interval: 5s }
-    destinations: [{ storage: files, path: /erp/globex, overwrite: rename }]
+    destinations: [{ storage: files, path: /erp/globex/inbox, overwrite: rename }]
     after: archive
     archive: { path: /archive/globex }
     error_folder: { path: /failed/globex }
@@ -135,6 +154,8 @@
   name: bank
   spec:
     company: Example Bank
+    folders: [{ storage: files, path: /erp/bank }]
+    our_accounts: [erp]
     contacts: [{ name: Payments desk, email: payments@bank.example }]
     notes: In the demo, the account bank-server on node 1 acts as the bank's SFTP server.
 - kind: storage
@@ -158,7 +179,7 @@
   name: bank-out
   spec:
     partner: bank
-    source: { storage: files, path: /demo/payments }
+    source: { storage: files, path: /erp/bank/outbox }
     steps: [{ type: pgp-encrypt, recipients: [bank], sign_with: bank-ours }]
     destinations: [{ storage: bank, path: /in, overwrite: rename }]
     after: archive

@@ -75,6 +75,7 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>, lo
             let mut outcome = std::mem::take(&mut *test.0.lock());
             if let Err(error) = result.unwrap_or(Err(TestError::TimedOut)) {
                 if matches!(&error, TestError::Connect(cause) if cause.is_refused_login()) {
+                    outcome.login_refused = true;
                     outcome.refused_public_key = storage.spec.sftp().and_then(|sftp| sftp.public_key.clone());
                 }
                 let message = error.explain();

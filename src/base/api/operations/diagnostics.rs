@@ -107,6 +107,8 @@ pub struct StorageTest {
     pub unpinned_host_key: Option<String>,
     /// The SHA-256 fingerprint of the server's certificate, if that is not trusted.
     pub unpinned_certificate: Option<String>,
+    /// Whether the server has refused the login.
+    pub login_refused: bool,
     /// The storage's public key, if the server has refused the login.
     pub refused_public_key: Option<String>,
 }

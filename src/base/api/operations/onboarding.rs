@@ -55,6 +55,25 @@ pub struct Answers {
     pub move_to: Option<String>,
     /// The folder whose files are sent, instead of `outbox`, as `[STORAGE:]/PATH`.
     pub send_from: Option<String>,
+    /// The account of ours that collects and uploads the files, in `/PARTNER/inbox` and `/PARTNER/outbox` of its home.
+    /// With `our_keys` or `our_password`, it is created.
+    pub our_account: Option<Name>,
+    /// The SSH public keys of a new `our_account`.
+    #[schemars(length(max = MAX_KEYS))]
+    pub our_keys: Vec<String>,
+    /// The storage for the server or share of ours that has `move_to` and `send_from`, by default as `/PARTNER/inbox` and
+    /// `/PARTNER/outbox`. With `our_server_url`, it is created.
+    pub our_server: Option<Name>,
+    /// The address of a new `our_server`: `smb://HOST/SHARE`, or a URL as in `server_url`.
+    #[schemars(length(max = 2048))]
+    pub our_server_url: Option<String>,
+    /// Our user name there, unless the URL has it.
+    pub our_server_user: Option<String>,
+    /// The fingerprint of its SSH host key, or of a certificate that no trusted CA verifies.
+    pub our_server_fingerprint: Option<String>,
+    /// The password of a new `our_account`, or that for a new `our_server`.
+    #[schemars(extend("writeOnly" = true))]
+    pub our_password: Option<String>,
     /// How the partner logs in. The default is `key` if there are `keys`, and otherwise `password`.
     pub login: Option<LoginMethod>,
     /// The partner's SSH public keys.

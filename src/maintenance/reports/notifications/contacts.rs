@@ -111,7 +111,7 @@ pub(super) fn concerns<'a>(view: &View, id: &'a str, alert: &'a Alert, origins: 
     let named = named.and_then(|name| view.partner_of(Kind::Partner, name.as_str()));
 
     let partner = match alert.cause {
-        Cause::Failed | Cause::InDoubt | Cause::Late | Cause::Uncollected => named,
+        Cause::Failed | Cause::InDoubt | Cause::Late => named,
         Cause::LoginRefused | Cause::Untrusted | Cause::Unreachable | Cause::Blocked => {
             owner(view, alert, &[Kind::Storage, Kind::Partner])
         }
@@ -120,7 +120,7 @@ pub(super) fn concerns<'a>(view: &View, id: &'a str, alert: &'a Alert, origins: 
         Cause::TemporaryName if alert.subject.kind == Kind::Transfer => {
             named.filter(|partner| alert.files.iter().any(|file| is_at(view, file, partner)))
         }
-        Cause::Infected | Cause::Refused | Cause::Interrupted | Cause::TemporaryName => {
+        Cause::Infected | Cause::Refused | Cause::Interrupted | Cause::TemporaryName | Cause::Uncollected => {
             owner(view, alert, &[Kind::Account, Kind::Partner])
         }
         Cause::Misconfigured

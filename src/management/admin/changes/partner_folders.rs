@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use argosy_api::findings::FindingCode as Code;
-use argosy_model::catalog::{Kind, Object, ObjectKey, Spec, Storage, StoragePath, Transaction, View};
+use argosy_model::catalog::{Kind, Object, ObjectKey, Spec, Storage, StorageBackend, StoragePath, Transaction, View};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -16,7 +16,7 @@ use crate::{AccountFiles, AdminApi, limits};
 /// Number of folders that are listed or created at the same time.
 pub const CONCURRENT_FOLDERS: usize = 16;
 
-/// The folders on our own storages that the new accounts and transfers of partners use.
+/// The folders on our own storages and shares that the new accounts and transfers of partners use.
 pub struct PartnerFolders {
     /// Each folder, and the object through which the partner gets at its files, if there is one.
     folders: BTreeMap<StoragePath, Option<ObjectKey>>,
@@ -54,10 +54,17 @@ impl PartnerFolders {
             }
         }
 
+        let puts = transaction.puts.iter();
+        let new_shares = puts.filter(|(_, spec)| matches!(spec, Spec::Storage(storage) if is_our_share(storage)));
+        let new_shares = Vec::from_iter(new_shares.map(|(name, _)| name));
+
         folders.retain(|folder: &StoragePath, _| {
-            let storage = view.storages.get(&folder.storage);
-            let has_date = folder.path.as_bytes().contains(&b'{');
-            !has_date && storage.is_some_and(|storage| !storage.spec.is_remote() && !storage.spec.read_only)
+            let storage = view.storages.get(&folder.storage).map(|storage| &storage.spec);
+            let is_usable = match storage {
+                Some(storage) => !storage.read_only && (!storage.is_remote() || is_our_share(storage)),
+                None => new_shares.contains(&&folder.storage),
+            };
+            is_usable && !folder.path.as_bytes().contains(&b'{')
         });
 
         Self { folders }
@@ -122,6 +129,10 @@ impl PartnerFolders {
     }
 }
 
+fn is_our_share(storage: &Storage) -> bool {
+    storage.partner.is_none() && matches!(storage.backend, StorageBackend::Smb(_))
+}
+
 /// Runs `request` until `deadline`, and does not start it after that.
 pub async fn until<T>(deadline: Instant, request: BoxFuture<'_, io::Result<T>>) -> io::Result<T> {
     if Instant::now() >= deadline {
@@ -131,7 +142,7 @@ pub async fn until<T>(deadline: Instant, request: BoxFuture<'_, io::Result<T>>) 
 }
 
 /// Creates `folder`, and returns the failure if there is one.
-async fn try_to_create(
+pub async fn try_to_create(
     files: Arc<dyn AccountFiles>,
     storage: Arc<Object<Storage>>,
     folder: StoragePath,

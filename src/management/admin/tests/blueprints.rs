@@ -29,6 +29,11 @@ fn derived(name: &str, answers: &Value) -> Result<Blueprint, Problem> {
             json!({ "folders": [{ "storage": "files", "path": "/unit" }] }),
         ),
         (Kind::Partner, "old", json!({})),
+        (
+            Kind::Account,
+            "reader",
+            json!({ "home": { "storage": "files", "folder": "/reader", "grants": [{ "allow": ["read"] }] } }),
+        ),
         (Kind::Account, "old", json!({ "partner": "old", "home": home })),
         (
             Kind::Transfer,
@@ -50,6 +55,11 @@ fn answers_lead_to_valid_objects_of_the_partner() {
         "allow_plain_http": true } });
     for (name, answers, expected) in [
         ("a", json!({}), "partner/a"),
+        (
+            "a",
+            json!({ "via": "login", "direction": "in", "our_account": "reader" }),
+            "partner/a account/a transfer/a-in account/reader",
+        ),
         (
             "a",
             json!({ "via": "login", "expect_by": "0 6 * * *" }),
@@ -113,6 +123,41 @@ fn errors_name_the_answer() {
         ("a", json!({ "via": "login", "push_to": "/in" }), "push_to"),
         ("a", json!({ "via": "login", "schedule": "0 1 * * *" }), "schedule"),
         ("a", json!({ "pgp": true }), "via"),
+        (
+            "a",
+            json!({ "via": "login", "our_account": "unit", "our_password": "p" }),
+            "our_account",
+        ),
+        (
+            "a",
+            json!({ "via": "login", "folder": "/a", "our_account": "partners", "our_password": "p" }),
+            "our_account",
+        ),
+        ("a", json!({ "via": "login", "our_account": "missing" }), "our_account"),
+        ("a", json!({ "via": "login", "our_account": "old" }), "our_account"),
+        ("a", json!({ "via": "login", "our_account": "reader" }), "our_account"),
+        (
+            "unit.a",
+            json!({ "via": "login", "direction": "in", "our_account": "reader" }),
+            "our_account",
+        ),
+        (
+            "a",
+            json!({ "via": "login", "our_account": "partners", "our_password": "p" }),
+            "our_account",
+        ),
+        (
+            "a",
+            json!({ "via": "login", "our_account": "reader", "move_to": "/x" }),
+            "move_to",
+        ),
+        ("a", json!({ "via": "login", "our_password": "p" }), "our_password"),
+        ("a", json!({ "via": "login", "our_server": "files" }), "our_server"),
+        (
+            "a",
+            json!({ "via": "login", "our_server": "s", "our_server_url": "smb://s", "our_password": "p" }),
+            "our_server_url",
+        ),
         (
             "a",
             json!({ "server_url": "sftp://b", "direction": "both", "pull_from": "out", "push_to": "/in" }),
@@ -205,4 +250,19 @@ async fn refusals_of_the_catalog_name_the_answer() {
         let response = onboard(name, answers.clone()).await;
         assert_eq!(response.body["field"], field, "{answers}: {}", response.text);
     }
+}
+
+#[test]
+fn new_share_of_ours_belongs_to_the_tenant_and_not_to_the_partner() {
+    let answers = json!({ "server_url": "sftp://b", "direction": "out", "our_server": "unit.share",
+        "our_server_url": r"\\files01\Group Finance\ap", "our_server_user": r"EXAMPLE\us", "our_password": "p" });
+    let created = derived("unit.a", &answers).unwrap().created;
+
+    let names = Vec::from_iter(created.iter().map(|object| object.name.as_str()));
+    assert_eq!(names.join(" "), "unit.a unit.share unit.a unit.a-pickup unit.a-out");
+
+    let share = created[1].to_request();
+    let fields = ["host", "share", "root", "tenant", "partner"].map(|field| &share[field]);
+    assert_eq!(json!(fields), json!(["files01", "Group Finance", "ap", "unit", null]));
+    crate::dto::check_input(Kind::Storage, share).unwrap();
 }

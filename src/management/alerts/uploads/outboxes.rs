@@ -10,6 +10,7 @@ use argosy_model::access::{Access, Reach};
 use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{Kind, Object, Operation, Partner, View};
 use argosy_model::clock::UnixMillis;
+use argosy_partners::our_side;
 
 use super::round::{COLLECTION_TIME, Round};
 
@@ -62,7 +63,8 @@ impl Outboxes {
     }
 }
 
-/// Returns the folders of `partner` that one of its accounts can read but not write. A shared folder is not among them.
+/// Returns the folders of `partner` that one of its accounts can read but not write, and those from which an account of ours
+/// collects its files. A shared folder is not among them.
 fn outboxes_of(view: &Arc<View>, partner: &Object<Partner>) -> Vec<Outbox> {
     let readers = BTreeSet::from_iter(view.objects(Kind::Account).names_of_partner(&partner.name));
     let is_outbox = |reach: &&Reach| {
@@ -89,6 +91,18 @@ fn outboxes_of(view: &Arc<View>, partner: &Object<Partner>) -> Vec<Outbox> {
                 folder: reach.location.clone(),
                 excluded: inner.map(|other| other.location.clone()).collect(),
                 readers: readers.clone(),
+                files: Vec::new(),
+            });
+        }
+    }
+
+    for folder in our_side::folders(view, partner) {
+        if folder.operation == Operation::Read {
+            outboxes.push(Outbox {
+                readers: BTreeSet::from([folder.account.clone()]),
+                account: folder.account,
+                folder: folder.location,
+                excluded: Vec::new(),
                 files: Vec::new(),
             });
         }

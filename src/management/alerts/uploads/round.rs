@@ -115,7 +115,7 @@ impl<'a> Round<'a> {
         }
 
         for outbox in outboxes {
-            let Some(subject) = self.watched_account(&outbox.account, None) else {
+            let Some(subject) = self.collector(outbox) else {
                 continue;
             };
             for placed in &outbox.files {
@@ -169,6 +169,18 @@ impl<'a> Round<'a> {
     fn watched_account(&self, name: &Name, expected_id: Option<ObjectId>) -> Option<Subject> {
         let subject = self.subject(&ObjectKey::new(Kind::Account, name), expected_id);
         subject.filter(|subject| subject.is_watched)
+    }
+
+    /// Returns the account that is to download from `outbox`, which is the partner's or one of ours.
+    fn collector(&self, outbox: &Outbox) -> Option<Subject> {
+        let partner = self.view.partner_at(&outbox.folder)?;
+        let account = self.subject(&ObjectKey::new(Kind::Account, &outbox.account), None)?;
+
+        partner.spec.enabled.then(|| Subject {
+            partner: Some(partner.name.clone()),
+            is_watched: true,
+            ..account
+        })
     }
 
     /// Returns the partner's account that has uploaded `placed`, or the storage if an administrator has put it into a

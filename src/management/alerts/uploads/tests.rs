@@ -320,6 +320,36 @@ async fn symptoms_follow_from_events_in_any_order() {
 }
 
 #[tokio::test]
+async fn file_that_our_account_does_not_collect_is_the_partners_alert() {
+    let mut fixture = Fixture::new();
+    let events = fixture.prepare("erp", "deliver:acme/inbox/a", NOW - DAY * 4);
+    fixture.append(events).await;
+
+    let at = |path: &str| json!({"storage": "files", "path": path});
+    let transfer = json!({"partner": "acme", "source": at("/in"), "destinations": [at("/erp/acme/inbox")]});
+    for (kind, object, spec) in [
+        (
+            Kind::Account,
+            "erp",
+            json!({"home": {"storage": "files", "folder": "/erp"}}),
+        ),
+        (
+            Kind::Partner,
+            "acme",
+            json!({"folders": [at("/erp/acme")], "our_accounts": ["erp"]}),
+        ),
+        (Kind::Transfer, "t", transfer),
+    ] {
+        fixture.put(kind, object, &spec, UnixMillis(0));
+    }
+
+    let symptoms = fixture.observe(&mut fixture.uploads(), NOW).await;
+    assert_eq!(fixture.alerts(), ["uncollected open"]);
+    assert_eq!(symptoms[0].subject.name, name("erp"));
+    assert_eq!(symptoms[0].partner, Some(name("acme")));
+}
+
+#[tokio::test]
 async fn alerts_open_and_last_across_failovers() {
     // The steps, which end at `NOW`, the minutes after that, and the alert at that time.
     let cases: &[(&str, &[(u32, &str)])] = &[

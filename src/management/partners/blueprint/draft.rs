@@ -28,7 +28,16 @@ pub enum Draft {
     Partner(Value),
     /// An account with its SSH public keys.
     Account(Box<Account>, Vec<String>),
-    /// The partner's server.
+    /// An account of ours.
+    OurAccount {
+        /// Its fields.
+        spec: Box<Account>,
+        /// Its SSH public keys.
+        keys: Vec<String>,
+        /// Its password.
+        password: Option<String>,
+    },
+    /// The partner's server, or one of ours.
     Server(Box<Storage>, ServerLogin),
     /// A transfer.
     Transfer(Box<Transfer>),
@@ -47,7 +56,7 @@ impl Draft {
     pub fn kind(&self) -> Kind {
         match self {
             Self::Partner(_) => Kind::Partner,
-            Self::Account(..) => Kind::Account,
+            Self::Account(..) | Self::OurAccount { .. } => Kind::Account,
             Self::Server(..) => Kind::Storage,
             Self::Transfer(_) => Kind::Transfer,
             Self::ExpectedFile(_) => Kind::ExpectedFile,
@@ -75,6 +84,15 @@ impl NewObject {
         ObjectKey::new(self.draft.kind(), &self.name)
     }
 
+    /// Like [`spec_path`](super::spec_path), but tells an account or a server of ours from the partner's.
+    pub fn spec_path(&self) -> String {
+        match self.draft {
+            Draft::OurAccount { .. } => "our-account".to_owned(),
+            Draft::Server(..) if self.partner.is_none() => "our-server".to_owned(),
+            _ => super::spec_path(&self.key()),
+        }
+    }
+
     /// Returns the spec as a request has it.
     pub fn to_request(&self) -> Value {
         let mut spec = match &self.draft {
@@ -82,6 +100,14 @@ impl NewObject {
             Draft::Account(spec, keys) => {
                 let mut spec = chosen_fields(Account::clone(spec).into());
                 spec[field!(account::Input, keys)] = json!(keys);
+                spec
+            }
+            Draft::OurAccount { spec, keys, password } => {
+                let mut spec = chosen_fields(Account::clone(spec).into());
+                spec[field!(account::Input, keys)] = json!(keys);
+                if let Some(password) = password {
+                    spec[field!(account::Input, password)] = json!(password);
+                }
                 spec
             }
             Draft::Server(spec, login) => server(spec, login),

@@ -4,6 +4,7 @@
 //! the partner's home is the folder `encrypted` beside them, so no permission stands between it and the clear text.
 
 mod draft;
+mod our_end;
 mod server;
 
 use argosy_api::kinds::certificate;
@@ -21,9 +22,17 @@ use argosy_util::error::Message;
 use serde_json::{Value, json};
 
 pub use self::draft::{Draft, NewObject, ServerLogin};
+use self::our_end::OurEnd;
 
 /// The answer behind each field of a generated object, by the start of `KIND.PATH`. The first match counts.
 const ORIGINS: &[(&str, &str)] = &[
+    ("our-account.keys", "our_keys"),
+    ("our-account.password", "our_password"),
+    ("our-account", "our_account"),
+    ("our-server.username", "our_server_user"),
+    ("our-server.password", "our_password"),
+    ("our-server.host_keys", "our_server_fingerprint"),
+    ("our-server", "our_server_url"),
     ("account.keys", "keys"),
     ("account.allowed_networks", "allowed_networks"),
     ("spec.folders", "folder"),
@@ -56,6 +65,12 @@ pub struct Blueprint {
     pub login: Option<LoginMethod>,
     /// The partner's folder, unless an answer names it.
     pub default_folder: Option<StoragePath>,
+    /// The partner's folder in the home of our account.
+    pub account_folder: Option<StoragePath>,
+    /// The folder on our server whose files are sent.
+    pub server_source: Option<StoragePath>,
+    /// The folder on our server that gets the partner's files.
+    pub server_destination: Option<StoragePath>,
     /// Where our side finds and puts the files.
     pub summary: Vec<String>,
     /// What the administrator should know.
@@ -130,6 +145,16 @@ pub fn point_at_answer(problem: Problem, partner: &Name, answers: &Answers) -> P
         return Problem::about_field(problem.code, answer, &field.reason);
     }
     if problem.members.exists == Some(true) {
+        for (answer, kind, name) in [
+            ("our_account", Kind::Account, &answers.our_account),
+            ("our_server", Kind::Storage, &answers.our_server),
+        ] {
+            let taken = problem.members.object.as_ref();
+            if taken.is_some_and(|key| key.kind == kind && Some(&key.name) == name.as_ref()) {
+                return problem.with_field(answer).with_hint("to use it, give only its name");
+            }
+        }
+
         let is_partner = problem
             .members
             .object
@@ -301,8 +326,11 @@ impl<'a> Builder<'a> {
             home = below(&base, "encrypted")?;
         }
 
-        let received = self.our_folder("move_to", answers.move_to.as_deref(), &base, "inbox")?;
-        let outgoing = self.our_folder("send_from", answers.send_from.as_deref(), &base, "outbox")?;
+        let OurEnd {
+            received,
+            outgoing,
+            owned,
+        } = self.add_our_end(&base, direction)?;
         if direction == Direction::Both && self.view.place(&received) == self.view.place(&outgoing) {
             return Err(Problem::invalid(
                 "move_to",
@@ -336,30 +364,30 @@ impl<'a> Builder<'a> {
 
         let mut uses_schedule = false;
 
-        if direction != Direction::In {
-            if via == Via::As2 || outgoing != departure {
-                let destination = match via {
-                    Via::As2 => TransferDestination {
-                        storage: None,
-                        as2_partner: Some(self.partner.clone().into()),
-                        ..destination(&StoragePath::new(&departure.storage, &VirtualPath::root()))
-                    },
-                    Via::Server => destination(&departure),
-                    Via::Login => own_destination(&departure),
-                };
+        if direction != Direction::In && (via == Via::As2 || outgoing != departure) {
+            let destination = match via {
+                Via::As2 => TransferDestination {
+                    storage: None,
+                    as2_partner: Some(self.partner.clone().into()),
+                    ..destination(&StoragePath::new(&departure.storage, &VirtualPath::root()))
+                },
+                Via::Server => destination(&departure),
+                Via::Login => own_destination(&departure),
+            };
 
-                let mut spec = self.transfer(&outgoing, steps.outbound, destination);
-                spec.trigger.cron = answers.schedule.clone();
-                uses_schedule = true;
-
-                let transfer = self.create("-out", Draft::Transfer(spec))?;
-                if direction == Direction::Out {
-                    watched = Some(Watched::Transfer(transfer));
-                }
+            let mut source = outgoing;
+            if via != Via::Login && self.is_remote(&source) {
+                source = self.add_pickup(&source, &base)?;
             }
-            self.blueprint
-                .summary
-                .push(format!("Put files for the partner into {outgoing}."));
+
+            let mut spec = self.transfer(&source, steps.outbound, destination);
+            spec.trigger.cron = answers.schedule.clone();
+            uses_schedule = true;
+
+            let transfer = self.create("-out", Draft::Transfer(spec))?;
+            if direction == Direction::Out {
+                watched = Some(Watched::Transfer(transfer));
+            }
         }
 
         if direction != Direction::Out {
@@ -382,9 +410,6 @@ impl<'a> Builder<'a> {
             } else if arrival != received {
                 self.create("-in", Draft::Transfer(spec))?;
             }
-            self.blueprint
-                .summary
-                .push(format!("Files from the partner arrive in {received}."));
         }
 
         if has_pgp {
@@ -400,8 +425,22 @@ impl<'a> Builder<'a> {
             ));
         }
 
-        self.record_folder(&base)?;
+        for folder in [base].into_iter().chain(owned) {
+            self.record_folder(&folder)?;
+        }
         self.add_expected_file(watched)
+    }
+
+    /// Moves the files of `source`, which is on a server, to the outbox below `base`, and returns that.
+    ///
+    /// A transfer between two servers would have no storage for its archive.
+    fn add_pickup(&mut self, source: &StoragePath, base: &StoragePath) -> Result<StoragePath, Problem> {
+        let outbox = below(base, "outbox")?;
+
+        let mut spec = self.transfer(source, Vec::new(), own_destination(&outbox));
+        spec.after = AfterDelivery::Delete;
+        self.create("-pickup", Draft::Transfer(spec))?;
+        Ok(outbox)
     }
 
     /// Records that the partner owns `base`, if one of the new objects uses it.

@@ -3,8 +3,9 @@
 use argosy_api::Problem;
 use argosy_api::onboarding::{Answers, Direction};
 use argosy_model::catalog::{
-    ClientTls, FtpSecurity, FtpStorage, HttpStorage, RemoteSettings, SftpStorage, Storage, StorageBackend,
+    ClientTls, FtpSecurity, FtpStorage, HttpStorage, RemoteSettings, SftpStorage, SmbStorage, Storage, StorageBackend,
 };
+use argosy_model::x509::parse_fingerprint;
 use argosy_util::error::Message;
 use argosy_util::percent;
 use http::Uri;
@@ -19,12 +20,12 @@ pub(super) fn draft(answers: &Answers, allow_private_network: bool) -> Result<Dr
     let malformed = || {
         let reason = Message::hinted(
             "must be a URL such as sftp://sftp.example.com",
-            "use ftpes:// for FTPS, ftps:// for implicit FTPS, or https:// for WebDAV",
+            "use ftpes:// for FTPS, ftps:// for implicit FTPS, https:// for WebDAV, or smb://HOST/SHARE",
         );
         Problem::invalid("server_url", reason)
     };
 
-    let text = answers.server_url.as_deref().ok_or_else(malformed)?;
+    let text = to_url(answers.server_url.as_deref().ok_or_else(malformed)?);
     let uri = text.parse::<Uri>().map_err(|_| malformed())?;
     let authority = uri.authority().ok_or_else(malformed)?;
 
@@ -83,6 +84,27 @@ pub(super) fn draft(answers: &Answers, allow_private_network: bool) -> Result<Dr
             remote,
             ..FtpStorage::default()
         }),
+        "smb" => {
+            let path = remote.root.trim_start_matches('/');
+            let (share, root) = path.split_once('/').unwrap_or((path, ""));
+            if share.is_empty() {
+                return Err(Problem::invalid(
+                    "server_url",
+                    "must name the share, as in smb://HOST/SHARE",
+                ));
+            }
+
+            StorageBackend::Smb(SmbStorage {
+                host: host.parse().map_err(|_| malformed())?,
+                port,
+                share: share.to_owned(),
+                remote: RemoteSettings {
+                    root: root.to_owned(),
+                    ..remote.clone()
+                },
+                ..SmbStorage::default()
+            })
+        }
         "https" => StorageBackend::Webdav(HttpStorage {
             url: format!("https://{address}{}", uri.path())
                 .parse()
@@ -106,25 +128,59 @@ pub(super) fn draft(answers: &Answers, allow_private_network: bool) -> Result<Dr
     Ok(Draft::Server(Box::new(storage), login))
 }
 
+/// Like [`draft`], for a server of ours.
+pub(super) fn our_draft(answers: &Answers, allow_private_network: bool) -> Result<Draft, Problem> {
+    if answers.our_password.is_none() {
+        let reason = Message::hinted("is needed", "to log in with a key, create the storage first");
+        return Err(Problem::invalid("our_password", reason));
+    }
+
+    let mut ours = Answers {
+        server_url: answers.our_server_url.clone(),
+        server_user: answers.our_server_user.clone(),
+        server_password: answers.our_password.clone(),
+        ..Answers::default()
+    };
+    match answers.our_server_fingerprint.clone() {
+        Some(text) if parse_fingerprint(&text).is_some() => ours.pinned_certificate = Some(text),
+        text => ours.host_key = text,
+    }
+
+    draft(&ours, allow_private_network).map_err(|problem| match problem.field_error() {
+        Some(field) if field.path == "server_url" => Problem::invalid("our_server_url", field.reason),
+        Some(field) => Problem::invalid("our_server_fingerprint", field.reason),
+        None => problem,
+    })
+}
+
+/// Converts a Windows path such as `\\HOST\SHARE\FOLDER` to a URL, and returns any other text unchanged.
+fn to_url(text: &str) -> String {
+    let Some((host, path)) = text.strip_prefix(r"\\").and_then(|rest| rest.split_once('\\')) else {
+        return text.to_owned();
+    };
+
+    let folders = Vec::from_iter(path.split('\\').map(percent::encode));
+    format!("smb://{host}/{}", folders.join("/"))
+}
+
 /// Returns how we log in to `server`, and rejects the answers that its protocol would ignore.
 fn login(answers: &Answers, server: &Storage) -> Result<ServerLogin, Problem> {
     let is_sftp = server.sftp().is_some();
     let has_user = server.remote().is_some_and(|remote| remote.username.is_some());
 
-    for (answer, is_given, is_for_sftp) in [
-        ("server_ca", answers.server_ca.is_some(), false),
-        ("pinned_certificate", answers.pinned_certificate.is_some(), false),
-        ("host_key", answers.host_key.is_some(), true),
-        ("legacy_algorithms", answers.legacy_algorithms, true),
-        ("server_private_key", answers.server_private_key.is_some(), true),
+    let has_tls = server.remote_tls().is_some();
+    for (answer, is_given, applies) in [
+        ("server_ca", answers.server_ca.is_some(), has_tls),
+        ("pinned_certificate", answers.pinned_certificate.is_some(), has_tls),
+        ("host_key", answers.host_key.is_some(), is_sftp),
+        ("legacy_algorithms", answers.legacy_algorithms, is_sftp),
+        ("server_private_key", answers.server_private_key.is_some(), is_sftp),
     ] {
-        if is_given && is_for_sftp != is_sftp {
-            let reason = if is_sftp {
-                "does not apply to SFTP"
-            } else {
-                "applies only to SFTP"
-            };
-            return Err(Problem::invalid(answer, reason));
+        if is_given && !applies {
+            return Err(Problem::invalid(
+                answer,
+                "does not apply to the protocol of this server",
+            ));
         }
     }
 

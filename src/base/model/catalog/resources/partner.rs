@@ -7,7 +7,7 @@ use smart_default::SmartDefault;
 use crate::catalog::folders::{FolderUse, Role, check_not_reserved};
 use crate::catalog::limits::{MAX_PARTNER_FOLDERS, MAX_TEXT_BYTES};
 use crate::catalog::{
-    AdminRole, AllowList, As2Settings, FieldError, KindMetadata, Pause, Quota, Ref, Resource, StorageFolder,
+    Account, AdminRole, AllowList, As2Settings, FieldError, KindMetadata, Pause, Quota, Ref, Resource, StorageFolder,
     StoragePath, Tenant,
 };
 use crate::clock::UnixMillis;
@@ -40,6 +40,9 @@ pub struct Partner {
     /// The folders that it owns. Their files count towards its quota, and go with it when it is deleted.
     #[schemars(length(max = MAX_PARTNER_FOLDERS), extend("x-flag" = false, "x-label" = "Own folders"))]
     pub folders: Vec<StorageFolder>,
+    /// The accounts of ours that collect its files and upload those for it. Each has one of `folders` directly in its home.
+    #[schemars(length(max = MAX_PARTNER_FOLDERS), extend("uniqueItems" = true))]
+    pub our_accounts: Vec<Ref<Account>>,
     /// Maximum total size of the files in its folders.
     #[schemars(extend("x-label" = "Quota (size)"))]
     pub quota_size: Option<ByteSize>,
@@ -102,7 +105,7 @@ impl Resource for Partner {
 Creates the partner with its account, server, keys, transfers and folders, and prints the sheet to send to it.
 
 Examples:
-  argosy partner create acme --key-file acme.pub --direction in --expect-by '0 6 * * MON-FRI'
+  argosy partner create acme --key-file acme.pub --direction in --our-account erp --expect-by '0 6 * * MON-FRI'
   argosy partner create bank --server-url sftp://us@sftp.bank.example --direction out --push-to /in --pgp-key-file bank.asc --schedule '0 2 * * *'
   argosy partner create globex --via as2 --as2-local-name US --as2-partner-name GLOBEX --as2-url https://globex.example/as2 --as2-partner-certificate-file globex.cer
   argosy partner create acme --route reports --login invitation --direction out",

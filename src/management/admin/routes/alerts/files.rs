@@ -8,12 +8,13 @@ use argosy_events::tracking::FileCopy;
 use argosy_model::catalog::folders::{FolderUse, Role};
 use argosy_model::catalog::tables::alerts::Alert;
 use argosy_model::catalog::{
-    CronSchedule, Kind, Object, ObjectKey, StoragePath, Transfer, TransferDestination, TransferMode, View,
+    CronSchedule, Kind, Object, ObjectKey, Operation, StoragePath, Transfer, TransferDestination, TransferMode, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_partners::alerts::{AlertEntry, AlertReader, is_on_route};
 use argosy_partners::folders::may_download;
+use argosy_partners::our_side;
 use argosy_reports::alerts::Files;
 use argosy_util::error::Message;
 
@@ -491,6 +492,13 @@ impl<'a> Explainer<'a> {
 
     fn uncollected(&self, place: &Place<'_>) -> Option<Explanation> {
         let partner = self.view.partner_at(place.location)?;
+
+        let ours = our_side::folders(self.view, partner);
+        if let Some(account) = our_side::account_at(&ours, place.location, Operation::Read) {
+            let summary = format!("The file waits for our account `{account}` to collect it");
+            return Some(waiting(summary, "This ends with the download", place.since));
+        }
+
         let sender = place.file.sender.as_deref();
         let sender = sender.and_then(|account| self.view.partner_of(Kind::Account, account));
         if sender.is_some_and(|sender| sender.id == partner.id)

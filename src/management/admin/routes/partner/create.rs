@@ -1,25 +1,28 @@
 //! `POST /api/v1/partners/NAME/onboarding`: creates a partner and its objects in one change.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use argosy_api::changes::Changed;
 use argosy_api::diagnostics::{StorageTest, StorageTestOptions, Unpinned};
 use argosy_api::kinds::account;
 use argosy_api::onboarding::{Answers, LoginMethod, OnboardPartner, Onboarded, generate_password};
+use argosy_api::partners::Check;
 use argosy_api::{Problem, ProblemCode, field};
 use argosy_model::catalog::{
     Account, Kind, Object, ObjectKey, Partner, Precondition, Spec, Storage, StoragePath, Transaction, View,
 };
 use argosy_model::ids::Name;
-use argosy_partners::blueprint::{self, Blueprint, NewObject};
-use argosy_partners::sheet;
+use argosy_partners::blueprint::{self, Blueprint, Draft, NewObject};
+use argosy_partners::{our_side, sheet};
 use argosy_util::error::Message;
 use futures_util::FutureExt;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
+use super::our_server;
 use crate::changes::build::{DesiredSpec, add_puts, build};
-use crate::changes::observed::Observation;
-use crate::changes::partner_folders::PartnerFolders;
+use crate::changes::partner_folders::{PartnerFolders, until};
 use crate::changes::plan;
 use crate::changes::planning::confirm_view;
 use crate::changes::propose::{self, Change};
@@ -62,6 +65,10 @@ async fn create(
     if let Some(folder) = &blueprint.default_folder {
         check_empty(call, view, &transaction, folder).boxed().await?;
     }
+    if let Some(folder) = &blueprint.account_folder {
+        check_unused(call, view, &transaction, folder).boxed().await?;
+    }
+
     let verified = verify_server(call, &transaction).boxed().await?;
     let mut invitation = None;
     if blueprint.login == Some(LoginMethod::Invitation) {
@@ -70,20 +77,13 @@ async fn create(
     let is_repeated = transaction.keys().all(|key| view.contains(key.kind, &key.name));
     let folders = PartnerFolders::of(view, &transaction, &|_| true);
     if !is_repeated {
-        let mut occupied = Vec::new();
-        // The catalog decides whether the caller may look into the folders. The commit reports and audits a refusal.
-        let mut examined = None;
-        if plan::preview(call, &call.caller, transaction.clone())
+        let held = hold_earlier_files(call, &mut transaction, &blueprint, &request.answers)
             .boxed()
-            .await
-            .is_ok()
-        {
-            occupied = folders.occupied(call).boxed().await;
-            examined = Some(&folders);
-        }
-        let held = hold_earlier_files(view, &mut transaction, examined, &occupied);
+            .await?;
         blueprint.warnings.extend(held);
     }
+    blueprint.warnings.extend(dead_ends(view, &transaction, &request.name)?);
+
     let host = request.query.host.as_deref();
     let mut details = Onboarded {
         summary: blueprint.summary,
@@ -135,6 +135,12 @@ async fn create(
         // The first attempt may have ended before it created them.
         changed.warnings.extend(folders.create(call).boxed().await);
     }
+    for folder in blueprint.server_source.iter().chain(&blueprint.server_destination) {
+        changed
+            .warnings
+            .extend(our_server::create_folder(call, folder).boxed().await);
+    }
+
     let after = call.node.view();
     if let Some((name, account)) = &account
         && let Some(stored) = after.accounts.get(name)
@@ -151,21 +157,48 @@ async fn create(
 
 /// Pauses each new transfer whose source may have files for another partner, because a warning would come after their
 /// delivery. Returns what the administrator must do.
-fn hold_earlier_files(
-    view: &View,
+async fn hold_earlier_files(
+    call: &Call,
     transaction: &mut Transaction,
-    examined: Option<&PartnerFolders>,
-    occupied: &[Observation],
-) -> Vec<String> {
+    blueprint: &Blueprint,
+    answers: &Answers,
+) -> Result<Vec<String>, Problem> {
+    let view = call.view();
+    let folders = PartnerFolders::of(&view, transaction, &|_| true);
+
+    // The catalog decides whether the caller may look into the folders. The commit reports and audits a refusal.
+    let may_examine = plan::preview(call, &call.caller, transaction.clone())
+        .boxed()
+        .await
+        .is_ok();
+    let mut occupied = Vec::new();
+    if may_examine {
+        occupied = folders.occupied(call).boxed().await;
+    }
+
+    let server_source = blueprint.server_source.as_ref();
+    let mut is_server_empty = false;
+    if let Some(server) = &answers.our_server {
+        is_server_empty = our_server::examine(call, transaction, server, server_source)
+            .boxed()
+            .await?;
+    }
+
     let mut warnings = Vec::new();
     for (name, spec) in &mut transaction.puts {
         let Spec::Transfer(transfer) = spec else { continue };
         let key = ObjectKey::new(Kind::Transfer, name);
         let source = StoragePath::new(transfer.source.storage.name(), &transfer.source.path);
-        // The only new storage is the partner's own server.
-        let is_unexamined =
-            view.contains(Kind::Storage, &source.storage) && examined.is_none_or(|folders| !folders.contains(&source));
-        if is_unexamined || occupied.iter().any(|found| found.key == key) {
+
+        let may_have_files = if Some(&source) == server_source {
+            !is_server_empty || source.path != transfer.source.fixed_path()
+        } else if may_examine && folders.contains(&source) {
+            occupied.iter().any(|found| found.key == key)
+        } else {
+            // Any other new storage is the partner's own server.
+            view.contains(Kind::Storage, &source.storage)
+        };
+        if may_have_files {
             transfer.paused = true;
             warnings.push(format!(
                 "{key} starts paused, because {source} may have undelivered files of an earlier partner; remove any \
@@ -173,7 +206,18 @@ fn hold_earlier_files(
             ));
         }
     }
-    warnings
+    Ok(warnings)
+}
+
+/// Returns a warning for each folder at which the routes of `partner` would end without reaching our side.
+fn dead_ends(view: &View, transaction: &Transaction, partner: &Name) -> Result<Vec<String>, Problem> {
+    let after = Arc::new(with_puts(view, transaction)?);
+    let partner = find(&after.partners, partner)?;
+
+    let checks = our_side::check_dead_ends(&after, &partner).into_iter();
+    Ok(Vec::from_iter(checks.map(|Check { detail, hint, .. }| {
+        Message { detail, hint }.to_string()
+    })))
 }
 
 /// Builds the objects, on the condition that the new ones are absent and the others are as in `view`.
@@ -188,12 +232,12 @@ async fn to_transaction(
     for object in &blueprint.created {
         let key = object.key();
         let mut spec = object.to_request();
-        if key.kind == Kind::Account && password.is_some() {
+        if matches!(object.draft, Draft::Account(..)) && password.is_some() {
             spec[field!(account::Input, password)] = json!(password);
         }
 
         transaction.expected.push((key.clone(), Precondition::Absent));
-        objects.push((key.clone(), DesiredSpec::Full(spec), blueprint::spec_path(&key)));
+        objects.push((key, DesiredSpec::Full(spec), object.spec_path()));
     }
 
     for (key, patch) in &blueprint.patched {
@@ -251,6 +295,38 @@ async fn check_empty(call: &Call, view: &View, transaction: &Transaction, folder
     Err(Problem::invalid("folder", reason))
 }
 
+/// Rejects a `folder` in the home of our account that has other content, which would go when the partner is deleted.
+async fn check_unused(
+    call: &Call,
+    view: &View,
+    transaction: &Transaction,
+    folder: &StoragePath,
+) -> Result<(), Problem> {
+    let Some(files) = &call.files else { return Ok(()) };
+    if view.partner_at(folder).is_some() {
+        return Ok(());
+    }
+
+    let listing = files.list(
+        find(&view.storages, &folder.storage)?,
+        folder.path.clone(),
+        String::new(),
+    );
+    match until(Instant::now() + limits::FOLDER_DEADLINE, listing).await {
+        Ok(listing) if listing.entries.is_empty() => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        _ => {}
+    }
+
+    // The catalog decides whether the caller may know that.
+    plan::preview(call, &call.caller, transaction.clone()).boxed().await?;
+    let reason = Message::hinted(
+        format!("already has something in {folder}, or that cannot be listed"),
+        "rename that folder, or choose another name for the partner",
+    );
+    Err(Problem::invalid("our_account", reason))
+}
+
 fn needs_pin(unpinned: &Unpinned) -> Problem {
     let (answer, remark) = match unpinned {
         Unpinned::HostKey(_) => ("host_key", ""),
@@ -304,7 +380,7 @@ fn as2_server(partner: &Object<Partner>) -> Result<Arc<Object<Storage>>, Problem
 /// Finds the host key or untrusted certificate that a new server presents, if none is pinned. No credential is sent to it.
 async fn verify_server(call: &Call, transaction: &Transaction) -> Result<StorageTest, Problem> {
     let unpinned = transaction.puts.iter().find(|(name, spec)| match spec {
-        Spec::Storage(storage) => storage.pins().is_some_and(|pins| pins.is_empty()),
+        Spec::Storage(storage) => storage.partner.is_some() && storage.pins().is_some_and(|pins| pins.is_empty()),
         Spec::Partner(partner) => has_new_as2_server(&call.node.view(), name, partner),
         _ => false,
     });
@@ -352,7 +428,9 @@ fn add_invitation(
 ) -> Result<Option<PreparedInvitation>, Problem> {
     let after = with_puts(view, transaction)?;
     for (name, spec) in &mut transaction.puts {
-        if let Spec::Account(account) = spec {
+        if let Spec::Account(account) = spec
+            && account.partner.is_some()
+        {
             let options = answers.invitation.clone().unwrap_or_default();
             let prepared = PreparedInvitation::new(call, &after, &find_account(&after, name)?, options);
             let prepared = prepared.map_err(|problem| problem.with_field("login"))?;
@@ -375,7 +453,9 @@ fn with_puts(view: &View, transaction: &Transaction) -> Result<View, Problem> {
 
 fn new_account(transaction: &Transaction) -> Option<(&Name, &Account)> {
     for (name, spec) in &transaction.puts {
-        if let Spec::Account(account) = spec {
+        if let Spec::Account(account) = spec
+            && account.partner.is_some()
+        {
             return Some((name, account));
         }
     }

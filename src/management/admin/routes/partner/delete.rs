@@ -1,6 +1,7 @@
 //! Deletes a partner with what belongs to it, and lists and purges the files of deleted partners.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 
 use argosy_api::changes::{Changed, Planned};
 use argosy_api::limits::MAX_PAGE_SIZE;
@@ -11,13 +12,16 @@ use argosy_api::{Open, Problem, ProblemCode};
 use argosy_model::catalog::folders::deletion::Deletion;
 use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::tables::removals::{FileRequest, Removal};
-use argosy_model::catalog::{Kind, ObjectKey, Rejection, StoragePath, Transaction, View, Violation};
+use argosy_model::catalog::{Kind, ObjectKey, Operation, Rejection, StoragePath, Transaction, View, Violation};
 use argosy_model::ids::Name;
+use argosy_partners::our_side::{self, OurFolder};
 use argosy_partners::{deletion, files};
 use argosy_util::crypto::sha256;
 use argosy_util::text::plural;
 use futures_util::FutureExt;
+use tokio::time::Instant;
 
+use crate::changes::partner_folders::until;
 use crate::changes::propose::Change;
 use crate::changes::{plan, propose};
 use crate::limits;
@@ -54,6 +58,9 @@ async fn delete(call: Call, request: DeletePartner) -> Result<Changed<PartnerDel
         .extend(open_sessions(&call, &transaction).boxed().await);
     let uncollected = uncollected_files(&call.view(), &transaction, &details);
     details.in_flight.extend(uncollected);
+    details
+        .in_flight
+        .extend(files_for_our_accounts(&call, &request.name).boxed().await);
 
     if request.dry_run.dry_run {
         let preview = plan::preview(&call, &call.caller, transaction).boxed().await?;
@@ -182,6 +189,44 @@ fn uncollected_files(view: &View, transaction: &Transaction, details: &PartnerDe
     remaining
         .map(|key| format!("{key} will not get the partner's files that it has not taken yet"))
         .collect()
+}
+
+/// Describes the files from the partner that are still in the folders of our accounts, and that go with it.
+async fn files_for_our_accounts(call: &Call, partner: &Name) -> Vec<String> {
+    let view = call.view();
+    let Some((files, partner)) = call.files.as_deref().zip(view.partners.get(partner)) else {
+        return Vec::new();
+    };
+
+    let deadline = Instant::now() + limits::FOLDER_DEADLINE;
+    let mut clauses = Vec::new();
+
+    for OurFolder {
+        account,
+        location,
+        operation,
+    } in our_side::folders(&view, partner)
+    {
+        let Some(storage) = view.storages.get(&location.storage) else {
+            continue;
+        };
+        if operation != Operation::Read {
+            continue;
+        }
+
+        let listing = files.list(storage.clone(), location.path.clone(), String::new());
+        let verb = match until(deadline, listing).await {
+            Ok(listing) if listing.entries.is_empty() => continue,
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            Ok(_) => "still has",
+            Err(_) => "may still have",
+        };
+        clauses.push(format!(
+            "{location} {verb} files, which account `{account}` can then no longer collect"
+        ));
+    }
+
+    clauses
 }
 
 /// Describes the sessions of the deleted accounts.

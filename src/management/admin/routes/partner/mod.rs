@@ -3,6 +3,7 @@
 mod create;
 mod delete;
 mod facts;
+mod our_server;
 mod sheet;
 mod status;
 mod test;

@@ -16,6 +16,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_partners::alerts::hidden_alert;
 use argosy_partners::health::{Facts, MAX_ENTRIES};
+use argosy_partners::our_side;
 use argosy_partners::scope::{Scope, Scopes, folders_of, is_foreign};
 use argosy_steps::openpgp::{Key, KeyUse};
 use argosy_util::error::Message;
@@ -102,6 +103,7 @@ async fn test(call: Call, TestPartner { name, options }: TestPartner) -> Result<
             .unwrap_or_default();
         let scope = scopes.by_partner.remove(&partner.name).unwrap_or_default();
         let mut checks = facts.check_configuration(&partner, &scope);
+        checks.extend(our_side::check_dead_ends(&facts.view, &partner));
 
         let mut open = Vec::new();
         let mut has_hidden = false;

@@ -27,8 +27,13 @@ const HEADINGS: &[(&str, &str)] = &[
          pinned-certificate pull-from delete-pulled push-to gateway",
     ),
     (
-        "Our folders",
-        "storage folder move-to send-from quota-size quota-files shares-files-with",
+        "Our side",
+        "our-account our-key-file our-server our-server-url our-server-user our-server-fingerprint our-password-file \
+         move-to send-from",
+    ),
+    (
+        "The partner's folder",
+        "storage folder quota-size quota-files shares-files-with",
     ),
     ("OpenPGP", "pgp-key-file pgp our-pgp-key"),
     ("Times", "schedule expect-by expect-name time-zone"),
@@ -106,6 +111,27 @@ struct CreateArgs {
     /// Folder that holds its inbox and outbox; by default /partners/NAME
     #[arg(long, value_name = "PATH")]
     folder: Option<String>,
+    /// Account of ours that finds the files in /NAME/inbox and uploads to /NAME/outbox; a key or a password creates it
+    #[arg(long, value_name = "NAME")]
+    our_account: Option<Name>,
+    /// File with the SSH public keys of a new --our-account
+    #[arg(long, value_name = "FILE")]
+    our_key_file: Option<PathBuf>,
+    /// Storage for a server or share of ours, with the folders /NAME/inbox and /NAME/outbox; a URL creates it
+    #[arg(long, value_name = "NAME")]
+    our_server: Option<Name>,
+    /// Address of a new --our-server: `smb://HOST/SHARE`, or like --server-url
+    #[arg(long, value_name = "URL")]
+    our_server_url: Option<String>,
+    /// Our user name there, unless the URL has it
+    #[arg(long, value_name = "NAME")]
+    our_server_user: Option<String>,
+    /// Fingerprint of its SSH host key, or of a certificate that no CA verifies
+    #[arg(long, value_name = "FINGERPRINT")]
+    our_server_fingerprint: Option<String>,
+    /// File with the password of a new --our-account, or for a new --our-server; `-` reads standard input
+    #[arg(long, value_name = "FILE")]
+    our_password_file: Option<PathBuf>,
     /// Move received files to this folder
     #[arg(long, value_name = "[STORAGE:]PATH")]
     move_to: Option<String>,
@@ -136,7 +162,7 @@ struct CreateArgs {
 }
 
 impl ToPatch for CreateArgs {
-    const REPLACES: &'static [&'static str] = ContactArgs::REPLACES;
+    const REPLACES: &'static [&'static str] = &["contacts", "our_accounts"];
 
     fn to_patch(self, label: &str) -> Result<Fields, CliError> {
         self.contacts.to_patch(label)
@@ -148,6 +174,7 @@ impl CreateArgs {
         let read_secret = |file: Option<PathBuf>| file.as_deref().map(input::read_secret_file).transpose();
         let read_pgp_key = |file: &Path| input::read_pem(file, "PGP PUBLIC KEY BLOCK");
         let keys = self.key_file.as_deref().map(input::read_public_keys).transpose()?;
+        let our_keys = self.our_key_file.as_deref().map(input::read_public_keys).transpose()?;
 
         Ok(Answers {
             spec: Some(spec.into()),
@@ -158,6 +185,13 @@ impl CreateArgs {
             folder: self.folder,
             move_to: self.move_to,
             send_from: self.send_from,
+            our_account: self.our_account,
+            our_keys: our_keys.unwrap_or_default(),
+            our_server: self.our_server,
+            our_server_url: self.our_server_url,
+            our_server_user: self.our_server_user,
+            our_server_fingerprint: self.our_server_fingerprint,
+            our_password: read_secret(self.our_password_file)?,
             login: self.login,
             keys: keys.unwrap_or_default(),
             allowed_networks: self.allowed_network,
@@ -196,8 +230,9 @@ fn name_flag(error: CliError) -> CliError {
     };
     let flag = match path.as_str() {
         "keys" => "key_file".to_owned(),
+        "our_keys" => "our_key_file".to_owned(),
         "allowed_networks" => "allowed_network".to_owned(),
-        "server_password" | "server_private_key" | "server_ca" | "pgp_key" => format!("{path}_file"),
+        "our_password" | "server_password" | "server_private_key" | "server_ca" | "pgp_key" => format!("{path}_file"),
         answer if json!(Answers::default()).get(answer).is_some() => answer.to_owned(),
         _ => return error,
     };

@@ -49,6 +49,8 @@ struct WizardPage<'a> {
     existing: Option<Object>,
     /// The names of the cluster's own storages.
     storages: Vec<String>,
+    /// Whether a program can use the first of those directly, so that a folder will do as our side.
+    has_plain_folders: bool,
     gateways: Vec<String>,
     /// The names of our certificates that are fit for AS2.
     certificates: Vec<String>,
@@ -118,6 +120,9 @@ async fn form(ctx: Context) -> Result {
         ctx: &ctx,
         existing,
         storages: storages.iter().map(|storage| storage.name.to_string()).collect(),
+        has_plain_folders: storages
+            .first()
+            .is_some_and(|storage| storage.spec.posix().is_some() && !storage.spec.encryption.enabled),
         gateways,
         certificates,
         pgp_keys,
@@ -186,10 +191,11 @@ fn read_answers(form: &Fields) -> Result<Answers> {
 
     answers.storage = name_in(form, "storage")?;
     answers.folder = form.trimmed("folder");
-    if receives {
+    read_our_side(form, &mut answers)?;
+    if receives && answers.our_account.is_none() {
         answers.move_to = form.trimmed("move_to");
     }
-    if sends {
+    if sends && answers.our_account.is_none() {
         answers.send_from = form.trimmed("send_from");
     }
 
@@ -210,6 +216,30 @@ fn read_answers(form: &Fields) -> Result<Answers> {
 
     answers.time_zone = form.trimmed("time_zone");
     Ok(answers)
+}
+
+fn read_our_side(form: &Fields, answers: &mut Answers) -> Result<()> {
+    let required = |input: &str| -> Result<Name> {
+        name_in(form, input)?.ok_or_else(|| argosy_api::Problem::invalid(input, "is needed").into())
+    };
+    let is_new = form.has("our_new");
+
+    if form.is("our_side", "account") {
+        answers.our_account = Some(required("our_account")?);
+        if is_new {
+            answers.our_keys.extend(form.trimmed("our_keys"));
+            answers.our_password = form.optional("our_password");
+        }
+    } else if form.is("our_side", "server") {
+        answers.our_server = Some(required("our_server")?);
+        if is_new {
+            answers.our_server_url = Some(form.get("our_server_url").trim().to_owned());
+            answers.our_server_user = form.trimmed("our_server_user");
+            answers.our_server_fingerprint = form.trimmed("our_server_fingerprint");
+            answers.our_password = form.optional("our_password");
+        }
+    }
+    Ok(())
 }
 
 fn read_login(form: &Fields, answers: &mut Answers) -> Result<()> {
