@@ -1,9 +1,67 @@
-//! The page of an account's own uploads.
+//! The page of an account's own uploads, and the overview for a partner.
 
 use serde_json::json;
 
-use super::fixture::BrowserFixture;
-use crate::support::{Account, Login, eventually, limits, shared_cluster};
+use super::fixture::{BrowserFixture, FOLDER_READY};
+use super::visual::audit_layouts;
+use crate::support::{Account, Login, eventually, limits, shared_cluster, temp_dir};
+
+#[test]
+#[ignore = "full: starts Chromium"]
+fn partner_sees_its_outbox_and_that_an_upload_was_received() {
+    let shared = shared_cluster();
+    for is_moved in [false, true] {
+        let local = temp_dir();
+        let mut fixture = BrowserFixture::new(&shared, "https", 0);
+        fixture.account = Account::new(&shared);
+        let name = fixture.account.name.clone();
+
+        let answers = json!({"login": "password", "move_to": is_moved.then(|| format!("/received-{name}"))});
+        let path = format!("/api/v1/partners/{name}/onboarding?wait=enforced");
+        let created = shared.api(0).post(&path, &answers).assert_ok().json();
+        fixture.account.password = created["password"].as_str().unwrap().to_owned();
+        let home = shared.path("files/partners").join(&name);
+        std::fs::write(home.join("outbox/invoice.pdf"), b"invoice").unwrap();
+
+        fixture.sign_in();
+        fixture.browser.set_download_dir(local.path());
+        fixture.browser.click(".waiting a[download]");
+        let downloaded = eventually("the invoice is downloaded", limits::RESPONSE, || {
+            std::fs::read(local.path().join("invoice.pdf")).map_err(|error| error.to_string())
+        });
+        assert_eq!(downloaded, b"invoice");
+
+        let is_received = r"/order.csv\s+Received/.test(document.querySelector('main').innerText)";
+        let order = local.path().join("order.csv");
+        std::fs::write(&order, b"order").unwrap();
+        fixture.browser.drop_files(&[&order]);
+        fixture.browser.wait_until(is_received);
+
+        eventually("only a transfer takes the file", limits::LINE, || {
+            (home.join("inbox/order.csv").exists() != is_moved)
+                .then_some(())
+                .ok_or(String::new())
+        });
+        fixture.refresh();
+        fixture.browser.wait_until(is_received);
+        audit_layouts(&mut fixture.browser, "partner-overview");
+
+        // A file that a colleague attaches to a link must not reach the partner.
+        fixture.account = Account::create(&shared);
+        let folder = format!("/partners/{name}/outbox");
+        let mount = json!({"path": "/out", "storage": "files", "folder": folder, "grants": [{"allow": ["all"]}]});
+        let change = json!({"sharing": {"allow": "all"}, "mounts": [mount]});
+        fixture.account.update(&shared, 0, change).assert_enforced();
+        fixture.browser.command("Network.clearBrowserCookies", json!({}));
+        fixture.sign_in();
+        for (page, count) in [("/files/", 1), ("/files/out/", 0)] {
+            fixture.browser.navigate(&fixture.url(page));
+            fixture.browser.wait_until(FOLDER_READY);
+            let buttons = "document.querySelectorAll('[data-action=send-files]').length";
+            assert_eq!(fixture.browser.evaluate(buttons), count, "{page}");
+        }
+    }
+}
 
 #[test]
 #[ignore = "full: starts Chromium"]

@@ -26,6 +26,14 @@ pub fn audit_page(browser: &mut Browser, name: &str) {
     assert!(violations.is_empty(), "{name}: {violations:#?}");
 }
 
+/// Audits the page as on a phone in the dark, and then as on a desktop.
+pub fn audit_layouts(browser: &mut Browser, name: &str) {
+    browser.set_viewport(390, 780, true);
+    audit_page(browser, &format!("{name}-narrow"));
+    browser.set_viewport(1280, 800, false);
+    audit_page(browser, name);
+}
+
 #[test]
 #[ignore = "full: runs axe on every page in three layouts"]
 fn pages_are_accessible_in_light_dark_and_narrow_layouts() {

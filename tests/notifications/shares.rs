@@ -1,4 +1,4 @@
-//! A directory user sends a folder to a recipient, who confirms a mailed code.
+//! The mail to the recipients of a link and to its owner.
 
 use serde_json::{Value, json};
 
@@ -6,6 +6,51 @@ use super::reports::{next_mail, start};
 use crate::support::ldap::{Slapd, put_provider};
 use crate::support::{Service, concurrent_guard, eventually, limits};
 use crate::web::file_api::curl_response;
+
+#[test]
+fn sender_is_told_of_each_first_download() {
+    let _guard = concurrent_guard();
+    let mut fixture = start();
+    fixture
+        .cli("settings set --public-host mft.example.org", "")
+        .assert_ok();
+    fixture
+        .account
+        .update(&fixture.cluster, 0, json!({"sharing": {"allow": "all"}}))
+        .assert_enforced();
+    fixture.account.write_file("one.txt", b"one");
+    fixture.account.write_file("empty.txt", b"");
+
+    let port = std::mem::ManuallyDrop::new(Service::create_as(&fixture.cluster, "http", &json!({}))).port;
+    let origin = format!("http://{}", fixture.cluster.nodes[0].socket_addr(port));
+    let login = format!("{}:{}", fixture.account.name, fixture.account.password);
+    let send = |recipient: &str| {
+        let request = json!({
+            "kind": "download", "paths": ["/one.txt", "/empty.txt"],
+            "recipients": [recipient], "message": "Hello\r\nBcc: eve@example.org",
+        });
+        let url = format!("{origin}/api/files/v1/shares");
+        curl_response(&["-u", &login, "--json", &request.to_string(), &url]).0
+    };
+
+    assert_eq!(send("partner@example.org\r\nBcc: eve@example.org"), 422);
+    assert_eq!(send("partner@example.org"), 201);
+    let mail = next_mail(&mut fixture);
+    assert!(
+        mail.contains("has sent you 2 files") && mail.contains("> Bcc:"),
+        "{mail}"
+    );
+
+    let token = mail.lines().find_map(|line| line.split_once("/s/")).unwrap().1;
+    let url = format!("{origin}/s/{token}");
+    for file in ["/one.txt", "/empty.txt"] {
+        for _ in 0..2 {
+            assert_eq!(curl_response(&["-d", &format!("file={file}"), &url]).0, 200);
+        }
+        let notice = next_mail(&mut fixture);
+        assert!(notice.contains("were downloaded") && notice.contains(file), "{notice}");
+    }
+}
 
 #[test]
 fn restricted_folder_link_of_a_directory_user() {
@@ -39,7 +84,7 @@ fn restricted_folder_link_of_a_directory_user() {
     assert_eq!(status, 201, "{created}");
     let mail = next_mail(&mut fixture);
     assert!(
-        mail.contains("at Initech has shared a folder") && mail.contains("> For <May>") && !mail.contains("sesame"),
+        mail.contains("at Initech has sent you a folder") && mail.contains("> For <May>") && !mail.contains("sesame"),
         "{mail}"
     );
     let path = mail

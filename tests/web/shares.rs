@@ -181,6 +181,63 @@ fn download_limit_is_exact_across_nodes() {
 }
 
 #[test]
+fn link_to_several_files_gives_exactly_those() {
+    let shared = shared_cluster();
+    let site = Site::new(&shared);
+    site.account.write_file("in/private.txt", b"confidential");
+    for paths in [
+        json!([]),
+        json!(["/report.html", "/in"]),
+        json!(vec!["/report.html"; 51]),
+    ] {
+        let reply = site.try_create(&json!({"kind": "download", "paths": paths}));
+        assert_eq!(reply.status, 422, "{}", reply.text);
+    }
+
+    let link = site.create(&json!({"kind": "download", "paths": ["/report.html", "/in/taken.txt"]}));
+    let post = |form: &str| site.visit(1, &link.path, &["-d", form], b"");
+    let await_downloads = |expected: [bool; 2]| {
+        eventually("the downloads are recorded", limits::RESPONSE, || {
+            let list: Value = serde_json::from_str(&site.api(&site.account, SHARES, &[]).text).unwrap();
+            let found = [0, 1].map(|index| list["shares"][0]["files"][index]["downloaded_at"].is_string());
+            (found == expected).then_some(()).ok_or(list.to_string())
+        });
+    };
+
+    let range = ["-d", "file=/report.html", "-H", "Range: bytes=0-1"];
+    assert_eq!(site.visit(1, &link.path, &range, b"").status, 206);
+    assert!(post("file=/in/taken.txt").text.ends_with("original"));
+    await_downloads([true, false]);
+
+    let direct = site.visit(1, &format!("{}/in/private.txt", link.path), &[], b"");
+    for Reply { text, .. } in [direct, post("list=1"), post("")] {
+        assert!(text.contains("report.html") && text.contains("taken.txt"), "{text}");
+        assert!(
+            !text.contains("private.txt") && !text.contains("confidential"),
+            "{text}"
+        );
+    }
+    await_downloads([true, true]);
+
+    for file in ["/in/private.txt", "/in", "/", "/in/taken.txt/../private.txt"] {
+        assert_eq!(post(&format!("file={file}")).status, 404, "{file}");
+    }
+    assert_eq!(site.visit(1, &link.path, &["-X", "PROPFIND"], b"").status, 405);
+    let bearer = ["--oauth2-bearer", &link.path[3..]];
+    for path in ["/api/files/v1/tree/in/private.txt", "/dav/in/private.txt"] {
+        assert_eq!(site.visit(1, path, &bearer, b"").status, 401, "{path}");
+    }
+
+    let sent = site.account.home.join("in/taken.txt");
+    std::fs::remove_file(&sent).unwrap();
+    std::os::unix::fs::symlink("private.txt", &sent).unwrap();
+    let statuses = || ["file=/in/taken.txt", "", "file=/report.html"].map(|form| post(form).status);
+    assert_eq!(statuses(), [404, 404, 200]);
+    std::fs::rename(site.account.home.join("in/private.txt"), &sent).unwrap();
+    assert_eq!(statuses(), [404, 404, 200]);
+}
+
+#[test]
 fn stalled_archives_of_a_folder_link_are_limited() {
     use std::io::{Read, Write};
 
@@ -442,8 +499,12 @@ fn links_work_on_a_bucket() {
     }
     let link = site.create(&json!({"kind": "download", "path": "/file"}));
     assert!(site.visit(0, &link.path, &["-d", ""], b"").text.ends_with("first"));
+    assert_eq!(site.upload(0, &request, "more", b"more").status, 201);
+    let both = site.create(&json!({"kind": "download", "paths": ["/file", "/more"]}));
+    assert_eq!(site.download(&both), 200);
     let replaced = site.api(&site.account, "/api/files/v1/tree/file", &["-XPUT", "-d", "other"]);
     assert_eq!((replaced.status, site.download(&link)), (204, 404));
+    assert_eq!(site.download(&both), 404);
 }
 
 #[test]

@@ -757,7 +757,7 @@ events! {
         #[serde(flatten)]
         outcome: EventOutcome,
     },
-    /// An account created the share link `share`. `kind` is `download` or `upload`. The link's token is never recorded.
+    /// An account created the share link `share`. `kind` is `download` or `upload`, and `files` lists the files that were sent. The link's token is never recorded.
     #[event(310, "share-created", Info, Success)]
     #[sentence(Always, "{account} created a link to {path}")]
     ShareCreated {
@@ -769,6 +769,8 @@ events! {
         kind: &'static str,
         #[serde(flatten, serialize_with = "json::path")]
         path: VirtualPath,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        files: Vec<String>,
         #[serde(serialize_with = "json::rfc3339")]
         expires_at: UnixMillis,
         max_uses: Option<u32>,
@@ -802,7 +804,7 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
-    /// The share link `share`, or a code for it, was sent to `email` or could not be sent. `content` is `link` or `code`.
+    /// A mail about the share link `share` was sent to `email` or could not be sent. `content` is `link`, `code`, or `notice` of a download.
     #[event(313, "share-mailed", Info, outcome.code())]
     #[sentence(OnSuccess, "A {content} from {account} was sent to {email}")]
     ShareMailed {

@@ -889,7 +889,7 @@ fn share_events() -> Vec<(u32, &'static str, Event)> {
 let path = VirtualPath::root;
     let created = Event::ShareCreated {
         share: name(), provider: None, account: name(), peer, kind: "download", path: path(), expires_at: UnixMillis(0),
-        max_uses: None, has_password: true,
+        max_uses: None, has_password: true, files: vec!["/a".to_owned()],
     };
     let code = ReasonCode::Limit;
 let reason = "x".repeat(100_000);

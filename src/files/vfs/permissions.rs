@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use argosy_model::access::{Access, Explanation, may_move_folder};
 use argosy_model::catalog::Operation;
+use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::is_reserved;
@@ -99,6 +100,34 @@ impl Permissions {
                 .reach()
                 .iter()
                 .any(|reach| reach.path != *folder && reach.operations.contains(&operation))
+    }
+
+    /// Returns the folders from which the account can download, and to which it cannot upload.
+    pub fn download_folders(&self) -> Vec<VirtualPath> {
+        let mut folders = self.access.reach();
+        folders.retain(|reach| {
+            reach.operations.contains(&Operation::Read) && !reach.operations.contains(&Operation::Write)
+        });
+        folders.into_iter().map(|reach| reach.path).collect()
+    }
+
+    /// Returns whether a partner or a transfer may get the files that are put into `folder`.
+    pub fn is_on_route(&self, folder: &VirtualPath) -> bool {
+        let Some(location) = self.access.mount_of(folder).and_then(|mount| mount.locate(folder)) else {
+            return false;
+        };
+
+        let view = self.access.view();
+        let place = view.place(&location);
+        let mut sources = view.folder_users(&location, Relation::CONTAINING, &[Role::Source]);
+        let is_source = sources.any(|source| source.used.is_recursive || place.may_contain(&source.place));
+
+        is_source || view.partner_at(&location).is_some()
+    }
+
+    /// Returns whether a link to `folder` would also give access to a mount, or to the files of a partner.
+    pub fn leads_elsewhere(&self, folder: &VirtualPath) -> bool {
+        self.has_mounts_in(folder) || self.access.has_partner_folders_in(folder)
     }
 
     /// Returns whether the account has a mount anywhere below `folder`.

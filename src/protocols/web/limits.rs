@@ -134,6 +134,14 @@ pub const LOCK_RECHECK_THRESHOLD: Duration = Duration::from_secs(1);
 pub const DEFAULT_LOCK_SECONDS: u32 = 600;
 /// Maximum lock timeout in seconds.
 pub const MAX_LOCK_SECONDS: u32 = 3600;
+/// Maximum number of files that one link names.
+pub const MAX_SHARED_FILES: usize = 50;
+/// Maximum number of outboxes in the overview for a partner.
+pub const MAX_OVERVIEW_FOLDERS: usize = 4;
+/// Maximum number of files in each of its lists.
+pub const MAX_OVERVIEW_ROWS: usize = 5;
+/// How long a folder page waits for those lists.
+pub const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of files of an upload request whose creator does not choose one.
 pub const DEFAULT_SHARE_UPLOADS: u32 = 20;
 /// Maximum size of each file of an upload request whose creator does not choose one.

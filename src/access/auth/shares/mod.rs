@@ -3,9 +3,10 @@
 //! A holder gets a session of the link's owner, which the link's scope restricts. The owner's current permissions,
 //! restrictions and quotas therefore apply, and the session ends when the link is revoked.
 
+mod downloads;
 mod recipients;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -35,7 +36,8 @@ use zeroize::Zeroizing;
 pub use self::recipients::Challenge;
 use self::recipients::MailLimits;
 use crate::limits::{
-    DEFAULT_SHARE_LIFETIME, MAX_NEW_SHARES, MAX_PASSWORD_BYTES, SELF_SERVICE_TIMEOUT, SHARE_COUNT_DELAY,
+    DEFAULT_SHARE_LIFETIME, MAX_NEW_SHARES, MAX_PASSWORD_BYTES, MAX_SHARE_MAILS, SELF_SERVICE_TIMEOUT,
+    SHARE_COUNT_DELAY,
 };
 use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::pool::VerifyResult;
@@ -51,6 +53,10 @@ pub(crate) struct ShareState {
     /// The uses of links without a limit that have not been committed yet.
     uses: Mutex<BTreeMap<Name, u32>>,
     mail: MailLimits,
+    /// The first downloads that are being committed.
+    downloads: Mutex<BTreeSet<downloads::Download>>,
+    /// The mails that have told an account of a download.
+    notices: HourlyCounts<AccountId>,
 }
 
 impl ShareState {
@@ -59,6 +65,8 @@ impl ShareState {
             created: HourlyCounts::new(MAX_NEW_SHARES),
             uses: Mutex::default(),
             mail: MailLimits::new(),
+            downloads: Mutex::default(),
+            notices: HourlyCounts::new(MAX_SHARE_MAILS),
         }
     }
 }
@@ -102,7 +110,7 @@ fn not_found() -> SelfServiceError {
 
 /// A request to create a link. The caller has checked that the account can access `path`.
 pub struct NewShare {
-    /// The file or folder.
+    /// The file or folder, or the folder that contains all files of `target`.
     pub path: VirtualPath,
     /// What the holder can do.
     pub target: ShareTarget,
@@ -165,10 +173,21 @@ pub fn find(view: &View, token: &str) -> Option<Arc<Share>> {
     (share.token_hash == hash).then(|| share.clone())
 }
 
-/// Returns where `path` leads for `account`.
-fn locate(view: &Arc<View>, account: &Arc<Object<Account>>, path: &VirtualPath) -> Option<StoragePath> {
+/// Returns where `path` leads for `account`, unless a file of `target` is in another mount.
+fn locate(
+    view: &Arc<View>,
+    account: &Arc<Object<Account>>,
+    path: &VirtualPath,
+    target: &ShareTarget,
+) -> Option<StoragePath> {
     let access = Access::new(view.clone(), account.clone());
     let mount = access.mount_of(path)?;
+    for file in target.files() {
+        if access.mount_of(&file.path)?.path != mount.path {
+            return None;
+        }
+    }
+
     Some(StoragePath {
         path: VirtualPath::resolve(&mount.folder, path.relative_to(&mount.path)?).ok()?,
         ..mount.location()
@@ -210,8 +229,9 @@ impl Authenticator {
             return Err(SelfServiceError::Invalid(Message::new(message)));
         }
 
-        let location = locate(&view, &account, &new.path);
-        let location = location.ok_or_else(|| SelfServiceError::Invalid("This path cannot be shared".into()))?;
+        let location = locate(&view, &account, &new.path, &new.target);
+        let location =
+            location.ok_or_else(|| SelfServiceError::Invalid("A link must stay within one storage location".into()))?;
 
         if new.message.chars().count() > MAX_MESSAGE_CHARS {
             return Err(SelfServiceError::Invalid(Message::new(format!(
@@ -239,7 +259,8 @@ impl Authenticator {
             account: account.name.clone(),
             external: session.identity().as_deref().cloned(),
             message: new.message,
-            restricted_to: if new.restricted { new.recipients } else { Vec::new() },
+            recipients: new.recipients,
+            restricted: new.restricted,
             path: new.path,
             location,
             target: new.target,
@@ -251,14 +272,18 @@ impl Authenticator {
             expires_at: UnixMillis(now.0.saturating_add(lifetime.signed_millis())),
             max_uses: new.max_uses,
             uses: 0,
+            downloaded_at: None,
         };
 
         if encoded_len(&share) > MAX_SHARE_BYTES {
-            return Err(SelfServiceError::Invalid(
-                "The path, the message and the recipients are too long for one link".into(),
-            ));
+            return Err(SelfServiceError::Invalid(Message::hinted(
+                "The paths, the message and the recipients are too long for one link",
+                "send fewer files, or their folder",
+            )));
         }
 
+        let files = share.target.files().iter();
+        let files = files.map(|file| String::from_utf8_lossy(file.path.as_bytes()).into_owned());
         let event = Event::ShareCreated {
             share: share.id.clone(),
             provider: share.owner().provider,
@@ -266,6 +291,7 @@ impl Authenticator {
             peer: session.peer,
             kind: share.target.kind(),
             path: share.path.clone(),
+            files: files.collect(),
             expires_at: share.expires_at,
             max_uses: share.max_uses,
             has_password: share.password.is_some(),
@@ -344,7 +370,7 @@ impl Authenticator {
         let view = self.inner.node.view();
         let context = self.auth_context(&view, service, client_ip);
         let account = context.check_principal(&principal)?;
-        if locate(&view, &account, &share.path).as_ref() != Some(&share.location) {
+        if locate(&view, &account, &share.path, &share.target).as_ref() != Some(&share.location) {
             return Err(AuthError::ShareMoved);
         }
         Ok(principal)

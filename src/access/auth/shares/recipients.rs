@@ -105,16 +105,18 @@ impl Authenticator {
     }
 
     /// Sends the `url` of a new link to each recipient separately. Returns those to whom that failed.
-    pub async fn send_share(&self, share: &Share, url: &str, recipients: &[String]) -> Vec<String> {
+    pub async fn send_share(&self, share: &Share, url: &str) -> Vec<String> {
+        let recipients = &share.recipients;
         let view = self.inner.node.view();
         let Ok(owner) = effective_account(&view, &share.account, share.external.as_ref()) else {
-            return recipients.to_vec();
+            return recipients.clone();
         };
 
-        let action = match share.target {
-            ShareTarget::Download(_) => "has shared a file with you",
-            ShareTarget::Folder => "has shared a folder with you",
-            ShareTarget::Upload { .. } => "asks you to send files",
+        let action = match &share.target {
+            ShareTarget::Download(files) if files.len() == 1 => "has sent you a file".to_owned(),
+            ShareTarget::Download(files) => format!("has sent you {} files", files.len()),
+            ShareTarget::Folder => "has sent you a folder".to_owned(),
+            ShareTarget::Upload { .. } => "asks you to send files".to_owned(),
         };
         let password = if share.password.is_some() {
             " You also need a password from the sender."
@@ -150,7 +152,7 @@ impl Authenticator {
         failed
     }
 
-    fn record_mail(&self, share: &Share, email: String, content: &'static str, result: Result<(), Reason>) {
+    pub(super) fn record_mail(&self, share: &Share, email: String, content: &'static str, result: Result<(), Reason>) {
         let outcome = result.map_or_else(
             |reason| EventOutcome::Failed(reason.code, reason.text),
             |()| EventOutcome::Success,
@@ -183,7 +185,7 @@ impl Authenticator {
         let expires_at = UnixMillis(now.0.saturating_add(lifetime));
 
         let Some(email) = share
-            .restricted_to
+            .restricted_to()
             .iter()
             .find(|known| known.eq_ignore_ascii_case(email))
             .cloned()

@@ -49,6 +49,9 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long the list of an account's uploads waits for the latest events of this node.
+const OWN_UPLOAD_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Number of files on a page for an account.
 const ACCOUNT_PAGE_SIZE: usize = 50;
 
@@ -346,6 +349,13 @@ impl Tracker for FileTracker {
     }
 
     async fn sent_by(&self, account: ObjectId, after: Option<&str>) -> Option<TrackedFiles> {
+        // The account may be looking for the upload that it has just finished.
+        let indexed = async {
+            let _ = self.node.journal.wait_until(Stage::Synced).await;
+            self.index.wait_until_indexed().await;
+        };
+        let _ = timeout(OWN_UPLOAD_TIMEOUT, indexed).await;
+
         let _turn = timeout(QUEUE_TIMEOUT, self.account_turn.lock()).await.ok()?;
         let search = FileSearch {
             after: after.and_then(FileCursor::parse),

@@ -34,6 +34,9 @@ impl Access {
                 object = key(Kind::Storage, mount.storage.name());
                 format!("{object} is read-only")
             }
+            Some(EffectiveMount { mount, .. }) if self.breaks_route(mount, operation, path) => {
+                "a partner's folders keep their names, and take only uploads that a transfer sends".to_owned()
+            }
             Some(effective) => {
                 let covers = |scope: &GrantScope, denies| match_path.is_covered_by(scope, denies);
                 // The deciding tier is the first with a grant that applies, so its grants are found first.

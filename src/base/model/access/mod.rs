@@ -43,6 +43,7 @@ mod path_match;
 mod quotas;
 mod reach;
 mod rename_gain;
+mod served;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,6 +55,7 @@ use path_match::MatchPath;
 pub use quotas::{configured_quotas, has_inherited_quotas};
 pub use reach::Reach;
 
+use crate::catalog::tables::shares::{Share, ShareTarget};
 use crate::catalog::{Account, Grant, GrantScope, Group, Mount, Object, Operation, TokenScope, View, inherit};
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
@@ -97,6 +99,8 @@ pub struct Access {
     expires_at: Option<UnixMillis>,
     /// The limit of the share link in use on the size of each uploaded file.
     max_file_size: Option<u64>,
+    /// The share link in use.
+    share: Option<Arc<Share>>,
     detected_case_insensitive: Option<Arc<CaseInsensitiveStorages>>,
 }
 
@@ -143,6 +147,7 @@ impl Access {
             is_valid,
             scope: None,
             max_file_size: None,
+            share: None,
             detected_case_insensitive: None,
         }
     }
@@ -174,6 +179,7 @@ impl Access {
             stored.map(|stored| (stored.scope.clone(), Some(stored.expires_at)))
         } else if let Some(id) = credential.share() {
             let share = self.view.operational.shares.all().get(id);
+            self.share = share.cloned();
             self.max_file_size = share.and_then(|share| share.target.max_file_size());
             share.and_then(|share| Some((share.scope(), Some(share.valid_until(&self.view, account)?))))
         } else {
@@ -204,7 +210,16 @@ impl Access {
         self.scope.as_ref().is_none_or(|scope| {
             let (_, match_path) = self.locate(path);
             scope.overlaps(&match_path.spelled_like(&scope.folder))
+                && self.link_covers(|file| file.is_within(&match_path.spelled_like(file)))
         })
+    }
+
+    /// Returns `false` if a link to files is in use, and none of them `matches`.
+    fn link_covers(&self, matches: impl Fn(&VirtualPath) -> bool) -> bool {
+        match self.share.as_ref().map(|share| &share.target) {
+            Some(ShareTarget::Download(files)) => files.iter().any(|file| matches(&file.path)),
+            Some(ShareTarget::Folder | ShareTarget::Upload { .. }) | None => true,
+        }
     }
 
     /// Returns the view.
@@ -231,13 +246,17 @@ impl Access {
     pub fn decide(&self, operation: Operation, path: &VirtualPath) -> Decision {
         let (effective, match_path) = self.locate(path);
         let is_outside = |scope: &TokenScope| !scope.allows(operation, &match_path.spelled_like(&scope.folder));
-        if self.scope.as_ref().is_some_and(is_outside) {
+        let is_linked = self.link_covers(|file| *match_path.spelled_like(file) == *file);
+        if !is_linked || self.scope.as_ref().is_some_and(is_outside) {
             return Decision::OutsideTokenScope;
         }
         let Some(effective) = effective else {
             return Decision::NoMount;
         };
-        if !self.is_valid || self.is_read_only_for(effective.mount, operation) {
+        if !self.is_valid
+            || self.is_read_only_for(effective.mount, operation)
+            || self.breaks_route(effective.mount, operation, path)
+        {
             return Decision::Deny;
         }
         match self.evaluate(effective, operation, |scope, denies| {

@@ -15,9 +15,11 @@ const COLUMNS: &[ColumnOf<ShareSummary>] = &[
     ("ACCOUNT", |row| json!(row.account)),
     ("KIND", |row| json!(row.kind)),
     ("PATH", |row| json!(row.path)),
+    ("FILES", |row| json!((!row.files.is_empty()).then_some(row.files.len()))),
     ("STATE", |row| json!(row.state)),
     ("USES", |row| json!(row.uses)),
     ("MAX USES", |row| json!(row.max_uses)),
+    ("DOWNLOADED", |row| json!(row.downloaded_at)),
     ("PASSWORD", |row| json!(row.has_password)),
     ("EXPIRES", |row| json!(row.expires_at)),
 ];

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::conditions;
-use crate::limits::{DEFAULT_PAGE_ENTRIES, MAX_ARCHIVE_PATHS, MAX_PAGE_ENTRIES};
+use crate::limits::{DEFAULT_PAGE_ENTRIES, MAX_ARCHIVE_PATHS, MAX_PAGE_ENTRIES, MAX_SHARED_FILES};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -171,8 +171,12 @@ pub enum ShareKind {
 pub struct CreateShare {
     pub kind: ShareKind,
     /// The file or folder to download, or the folder to upload into.
-    #[schemars(with = "String")]
-    pub path: VirtualPath,
+    #[schemars(with = "Option<String>")]
+    pub path: Option<VirtualPath>,
+    /// Several files to download, instead of `path`.
+    #[serde(default)]
+    #[schemars(with = "Vec<String>", length(max = MAX_SHARED_FILES))]
+    pub paths: Vec<VirtualPath>,
     /// How long the link is valid, such as `12h`. The default is `7d`.
     #[schemars(with = "Option<String>")]
     pub lifetime: Option<TimeSpan>,

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use argosy_auth::SelfServiceError;
 use argosy_auth::shares::{NewShare, link_owner, owned_by};
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::tables::shares::{ShareSummary, ShareTarget, SharedVersion};
+use argosy_model::catalog::tables::shares::{ShareSummary, ShareTarget, SharedFile, SharedVersion};
 use argosy_model::endpoints::web_url;
+use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_vfs::{Attributes, FileType, VfsError};
 use http::request::Parts;
@@ -18,7 +19,7 @@ use zeroize::Zeroizing;
 use super::messages::{CreateShare, CreatedShare, ShareKind, ShareList};
 use crate::account_api::api::error_response;
 use crate::connection::Connection;
-use crate::limits::{DEFAULT_SHARE_FILE_BYTES, DEFAULT_SHARE_UPLOADS};
+use crate::limits::{DEFAULT_SHARE_FILE_BYTES, DEFAULT_SHARE_UPLOADS, MAX_SHARED_FILES};
 use crate::request::read_json;
 use crate::response::{self, ErrorResponse, Response};
 use crate::{pages, status};
@@ -79,6 +80,18 @@ pub fn file_version(attributes: &Attributes) -> SharedVersion {
     }
 }
 
+/// Returns the version that a download of `path` would get now.
+pub async fn current_version(
+    connection: &Connection,
+    session: &Arc<Session>,
+    path: &VirtualPath,
+) -> Result<SharedVersion, VfsError> {
+    let file = connection.vfs.open_unless_folder(session, path).await?;
+    let file = file.ok_or(VfsError::IsFolder)?;
+    file.suppress_event();
+    Ok(file_version(&file.attributes_at_open().await?))
+}
+
 fn invalid(message: &str) -> ErrorResponse {
     error_response(SelfServiceError::Invalid(message.into()))
 }
@@ -95,18 +108,24 @@ async fn create(
             "Links need the web client, which is turned off for this service",
         ));
     }
-    let target = inspect(connection, session, &request).await?;
+
+    let paths = requested_paths(&request)?;
+    let target = match paths.as_slice() {
+        [path] => inspect(connection, session, &request, path).await?,
+        paths => inspect_files(connection, session, &request, paths).await?,
+    };
+
     request.recipients.sort();
     request.recipients.dedup();
     let default_uses = matches!(request.kind, ShareKind::Upload).then_some(DEFAULT_SHARE_UPLOADS);
     let new = NewShare {
-        path: request.path,
+        path: shared_ancestor(&paths),
         target,
         lifetime: request.lifetime,
         password: request.password.map(Zeroizing::new),
         max_uses: request.max_uses.map(NonZeroU32::get).or(default_uses),
         message: request.message,
-        recipients: request.recipients.clone(),
+        recipients: request.recipients,
         restricted: request.restricted,
     };
     let node = &connection.service.node;
@@ -120,7 +139,7 @@ async fn create(
     });
 
     let url = format!("{origin}{}{}", pages::shared::PREFIX, token.as_str());
-    let not_sent_to = node.authenticator.send_share(&share, &url, &request.recipients).await;
+    let not_sent_to = node.authenticator.send_share(&share, &url).await;
     let share = share.summary(&view, node.clock.now());
     Ok(response::json(
         StatusCode::CREATED,
@@ -132,27 +151,69 @@ async fn create(
     ))
 }
 
+/// Returns the distinct paths of `request` in order. There is at least one.
+fn requested_paths(request: &CreateShare) -> Result<Vec<VirtualPath>, ErrorResponse> {
+    let mut paths = match (&request.path, request.paths.len()) {
+        (Some(path), 0) => vec![path.clone()],
+        (Some(_), _) | (None, 0) => return Err(invalid("Give either `path` or `paths`")),
+        (None, ..=MAX_SHARED_FILES) => request.paths.clone(),
+        (None, _) => {
+            let message = format!("A link can have at most {MAX_SHARED_FILES} files. Send their folder instead");
+            return Err(invalid(&message));
+        }
+    };
+
+    paths.sort();
+    paths.dedup();
+    Ok(paths)
+}
+
+/// Returns the longest path that is or contains each of `paths`.
+fn shared_ancestor(paths: &[VirtualPath]) -> VirtualPath {
+    let mut candidates = std::iter::successors(paths.first().cloned(), VirtualPath::parent);
+    let found = candidates.find(|candidate| paths.iter().all(|path| path.is_within(candidate)));
+    found.unwrap_or_else(VirtualPath::root)
+}
+
+/// Checks that each of `paths` is a file that the account can download.
+async fn inspect_files(
+    connection: &Connection,
+    session: &Arc<Session>,
+    request: &CreateShare,
+    paths: &[VirtualPath],
+) -> Result<ShareTarget, ErrorResponse> {
+    let mut files = Vec::new();
+    for path in paths {
+        let ShareTarget::Download(file) = inspect(connection, session, request, path).await? else {
+            return Err(invalid("A folder needs a link of its own"));
+        };
+        files.extend(file);
+    }
+    Ok(ShareTarget::Download(files))
+}
+
 /// Checks that the account itself can do what the link is to allow.
 async fn inspect(
     connection: &Connection,
     session: &Arc<Session>,
     request: &CreateShare,
+    path: &VirtualPath,
 ) -> Result<ShareTarget, ErrorResponse> {
     let vfs = &connection.vfs;
-    let path = &request.path;
     let failed = |error: VfsError| Box::new(status::error_response(&error, session));
     let attributes = vfs.attributes(session, path, false).await.map_err(failed)?;
 
     match (&request.kind, attributes.file_type) {
         (ShareKind::Download, FileType::File) => {
-            let file = vfs.open_unless_folder(session, path).await.map_err(failed)?;
-            let file = file.ok_or_else(|| failed(VfsError::IsFolder))?;
-            file.suppress_event();
-            match file_version(&file.attributes_at_open().await.map_err(failed)?) {
+            match current_version(connection, session, path).await.map_err(failed)? {
                 SharedVersion { tag: 0, .. } => Err(invalid(
-                    "Files on this storage cannot be shared, because it does not report when one is replaced",
+                    "Files on this storage cannot be sent, because it does not report when one is replaced",
                 )),
-                version => Ok(ShareTarget::Download(version)),
+                version => Ok(ShareTarget::Download(vec![SharedFile {
+                    path: path.clone(),
+                    version,
+                    downloaded_at: None,
+                }])),
             }
         }
         (ShareKind::Download, FileType::Folder) => {
@@ -160,9 +221,9 @@ async fn inspect(
             if !permissions.allows(Operation::List, path) || !permissions.allows_within(Operation::Read, path) {
                 return Err(failed(VfsError::Denied(Operation::Read)));
             }
-            if permissions.has_mounts_in(path) {
+            if permissions.leads_elsewhere(path) {
                 return Err(invalid(
-                    "This folder leads to other storage locations. Share one of its subfolders instead",
+                    "This folder leads to other storage locations. Send one of its subfolders instead",
                 ));
             }
             Ok(ShareTarget::Folder)
@@ -178,7 +239,7 @@ async fn inspect(
             let max_file_size = request.max_file_size.map_or(DEFAULT_SHARE_FILE_BYTES, |size| size.0);
             Ok(ShareTarget::Upload { max_file_size })
         }
-        (ShareKind::Download, _) => Err(invalid("Only regular files and folders can be shared for download")),
+        (ShareKind::Download, _) => Err(invalid("Only regular files and folders can be sent")),
         (ShareKind::Upload, _) => Err(invalid("Uploads can be requested only for a folder")),
     }
 }

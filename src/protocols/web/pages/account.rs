@@ -111,8 +111,6 @@ struct AccountPage<'a> {
     /// The fields of a rejected form, which are shown again.
     submitted: &'a Query,
     tab: Tab,
-    /// Whether the account may create share links.
-    has_links: bool,
     /// Present only on its tab, because it needs a request to every node.
     sessions: Option<AccountSessionList>,
     endpoints: Vec<Endpoint>,
@@ -208,7 +206,6 @@ impl<'a> AccountContext<'a> {
             notice,
             submitted: form,
             tab: self.tab,
-            has_links: super::shares::policy(self.connection, self.guard.session()).is_some(),
             sessions: match self.tab {
                 Tab::Sessions => Some(sessions::list(self).await),
                 _ => None,

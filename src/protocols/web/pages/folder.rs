@@ -4,6 +4,7 @@
 
 use std::fmt::Display;
 
+use argosy_auth::shares;
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::clock::UnixMillis;
@@ -19,9 +20,10 @@ use http::request::Parts;
 
 use super::html::{Layout, display_name, render};
 use super::listing::{ListContext, ListOptions, ListingPage, SortKey, load_page};
+use super::overview::{Outbox, Overview};
 use super::{message_page, redirect, require_session};
 use crate::connection::Connection;
-use crate::limits::{MAX_SORTED_ENTRIES, PAGE_ROWS};
+use crate::limits::{MAX_SHARED_FILES, MAX_SORTED_ENTRIES, PAGE_ROWS};
 use crate::response::Response;
 use crate::uri::{Query, Target};
 use crate::{files, status};
@@ -126,11 +128,14 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
             Err(error) => return Err(error),
         };
 
+        let overview = Overview::load(connection, &guard, &permissions, &target.path).await;
+
         let folder = FolderPage {
+            overview,
             layout: Layout::new(connection, Some(session.account())),
             account: session.account(),
             upload_only,
-            sharing: super::shares::policy(connection, session),
+            sharing: share_policy(connection, session),
             can_mail_links: (connection.service.node.views)().can_mail_links(),
             quota_bars: vfs.quota(session, &target.path).map(quota_bars).unwrap_or_default(),
             path: &target.path,
@@ -146,6 +151,13 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
         Some(_) => redirect("/files/"),
         None => error_page(connection, &error, session),
     })
+}
+
+/// Returns which links the session may create, or `None` if it may create none.
+fn share_policy(connection: &Connection, session: &Session) -> Option<SharePolicy> {
+    let view = (connection.service.node.views)();
+    let policy = shares::policy(&view, session, &shares::link_owner(&view, session).ok()?.spec);
+    (policy.downloads || policy.uploads).then_some(policy)
 }
 
 fn error_page(connection: &Connection, error: &VfsError, session: &Session) -> Response {
@@ -191,6 +203,7 @@ struct FolderPage<'a> {
     permissions: Permissions,
     options: ListOptions,
     listing: ListingPage,
+    overview: Overview,
     /// Whether the account can upload to this folder but not list it.
     upload_only: bool,
     /// The share links that the account may create, if any.
@@ -241,7 +254,7 @@ struct Row<'a> {
     is_read_only: bool,
     /// `None` if the account cannot open the entry.
     href: Option<String>,
-    /// The permitted actions, for scripts: `r` = download, `s` = share, `n` = rename, `d` = delete.
+    /// The permitted actions, for scripts: `r` = download, `s` = send, `n` = rename, `d` = delete.
     actions: String,
     bytes: u64,
     /// The formatted size. Empty unless the entry is a file.
@@ -262,6 +275,11 @@ impl FolderPage<'_> {
 
     fn can_write(&self) -> bool {
         self.can_create(Operation::Write)
+    }
+
+    /// Returns whether a file that is uploaded here could be downloaded through a link, and would not be delivered elsewhere.
+    fn can_send_new_files(&self) -> bool {
+        self.can_write() && self.can_create(Operation::Read) && !self.permissions.is_on_route(self.path)
     }
 
     fn can_mkdir(&self) -> bool {
@@ -348,11 +366,16 @@ impl FolderPage<'_> {
     }
 
     fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        self.listing.rows.iter().filter_map(|entry| self.row(entry))
+        self.listing.rows.iter().filter_map(|entry| self.row(self.path, entry))
     }
 
-    fn row<'e>(&self, entry: &'e Entry) -> Option<Row<'e>> {
-        let path = VirtualPath::resolve(self.path, &entry.name).ok()?;
+    fn outbox_rows<'e>(&self, outbox: &'e Outbox) -> Vec<Row<'e>> {
+        let entries = outbox.newest.iter();
+        entries.filter_map(|entry| self.row(&outbox.path, entry)).collect()
+    }
+
+    fn row<'e>(&self, folder: &VirtualPath, entry: &'e Entry) -> Option<Row<'e>> {
+        let path = VirtualPath::resolve(folder, &entry.name).ok()?;
         let attributes = &entry.attributes;
         let permissions = &self.permissions;
         let encoded_path = encode_path(path.as_bytes());

@@ -25,11 +25,11 @@ mod folder;
 pub mod html;
 mod links;
 mod listing;
+mod overview;
 mod second_factor;
 mod sent;
 mod sessions;
 pub mod shared;
-mod shares;
 mod sign_in;
 mod sign_on;
 
@@ -82,7 +82,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
     let account_form = account::Form::at(path);
 
     let allowed = match path {
-        "/sign-in" | "/account" | "/forgot-password" | argosy_auth::links::PATH | shares::PATH => "GET, HEAD, POST",
+        "/sign-in" | "/account" | "/forgot-password" | argosy_auth::links::PATH | sent::PATH => "GET, HEAD, POST",
         "/sign-out" | "/sign-in/code" | "/sign-in/challenge" | "/sign-in/sso" => "POST",
         _ if account_form.is_some() => "POST",
         sign_on::CALLBACK_PATH => "GET",
@@ -111,8 +111,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
         argosy_auth::links::PATH => links::set_credentials(connection, head, body).boxed().await,
         "/" => redirect("/files/"),
         "/account" if is_safe_method => account::get(connection, head).boxed().await,
-        sent::PATH => sent::get(connection, head).boxed().await,
-        shares::PATH => shares::handle(connection, head, body).boxed().await,
+        sent::PATH => sent::handle(connection, head, body).boxed().await,
         _ => match (
             account_form,
             serve_static(connection, path),

@@ -1,5 +1,5 @@
 use argosy_model::catalog::limits::MAX_SHARES_PER_ACCOUNT;
-use argosy_model::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
+use argosy_model::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget, SharedFile, SharedVersion};
 use argosy_model::units::TimeSpan;
 
 use super::*;
@@ -17,7 +17,9 @@ pub(super) fn share(id: &str, expires_at: i64) -> Share {
         token_hash: [0; 32],
         external: None,
         message: String::new(),
-        restricted_to: Vec::new(),
+        recipients: Vec::new(),
+        restricted: false,
+        downloaded_at: None,
         account: name("alice"),
         path: VirtualPath::root(),
         location: StoragePath {
@@ -35,6 +37,66 @@ pub(super) fn share(id: &str, expires_at: i64) -> Share {
 
 fn create(id: &str, expires_at: i64) -> ShareOp {
     ShareOp::Create(Box::new(share(id, expires_at)))
+}
+
+#[test]
+fn link_to_files_is_limited_to_them_and_records_each_download_once() {
+    use argosy_model::access::{Access, Decision};
+    use argosy_model::catalog::Operation;
+    use argosy_model::credential::Credential;
+
+    let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
+    let file = |text| SharedFile {
+        path: path(text),
+        version: SharedVersion {
+            tag: 1,
+            size: 1,
+            modified: UnixMillis(0),
+        },
+        downloaded_at: None,
+    };
+    let link = Share {
+        target: ShareTarget::Download(vec![file("/a"), file("/sub/b")]),
+        ..share("a", 200)
+    };
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    fixture.apply_as_root(only(OperationalOp::Share(ShareOp::Create(Box::new(link)))));
+
+    let view = View::clone(&fixture.catalog.view);
+    let mut owner = Object::clone(&view.account("alice").unwrap());
+    owner.spec.sharing.allow = Some(AllowedShares::All);
+    let access = Access::new(view.into(), owner.into()).with_credential(&Credential::Share(name("a")));
+    for (text, is_linked) in [
+        ("/a", true),
+        ("/sub/b", true),
+        ("/", false),
+        ("/A", false),
+        ("/a/x", false),
+        ("/sub/c", false),
+    ] {
+        for operation in [Operation::Read, Operation::List] {
+            let decision = access.decide(operation, &path(text));
+            assert_eq!(decision != Decision::OutsideTokenScope, is_linked, "{text}");
+        }
+    }
+    assert!(!access.is_visible_in_scope(&path("/sub/c")));
+
+    for (file, is_first) in [
+        (Some("/a"), true),
+        (Some("/a"), false),
+        (None, true),
+        (Some("/sub/b"), false),
+    ] {
+        let operation = ShareOp::Downloaded {
+            id: name("a"),
+            file: file.map(path),
+            at: UnixMillis(1),
+        };
+        let outcome = fixture.apply_as_root(only(OperationalOp::Share(operation)));
+        assert_eq!(outcome == Outcome::Applied, is_first, "{file:?}");
+    }
+    fixture.check_restored();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Share links, with which people without an account download a file or folder, or upload into a folder.
+//! Share links, with which people without an account download files or a folder, or upload into a folder.
 //!
 //! Links are operational state. They have no history, so uses do not fill it and a rollback cannot restore a revoked link.
 
@@ -20,11 +20,11 @@ use crate::path::VirtualPath;
 use crate::units::TimeSpan;
 
 /// What the holder of a link can do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ShareTarget {
-    /// Download one version of a file.
-    Download(SharedVersion),
+    /// Download one version of each of these files.
+    Download(Vec<SharedFile>),
     /// List and download what a folder holds at the time.
     Folder,
     /// Create new files in a folder.
@@ -43,6 +43,14 @@ impl ShareTarget {
         }
     }
 
+    /// Returns the files of a link to files, and nothing for other links.
+    pub fn files(&self) -> &[SharedFile] {
+        match self {
+            Self::Download(files) => files,
+            Self::Folder | Self::Upload { .. } => &[],
+        }
+    }
+
     /// Returns the maximum size of each uploaded file in bytes.
     pub fn max_file_size(&self) -> Option<u64> {
         match self {
@@ -50,6 +58,19 @@ impl ShareTarget {
             Self::Upload { max_file_size } => Some(*max_file_size),
         }
     }
+}
+
+/// One of the files of a link.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SharedFile {
+    /// The file as the owner sees it.
+    pub path: VirtualPath,
+    /// The version that was sent.
+    pub version: SharedVersion,
+    /// When it was first downloaded completely.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub downloaded_at: Option<UnixMillis>,
 }
 
 /// The attributes that distinguish a shared file from whatever has its name later.
@@ -81,10 +102,13 @@ pub struct Share {
     /// The owner's message. May be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// If not empty, the holder must confirm one of these e-mail addresses with a code.
+    /// The e-mail addresses for which the link was created.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub restricted_to: Vec<String>,
-    /// The file or folder as the account sees it.
+    pub recipients: Vec<String>,
+    /// Whether the holder must confirm one of those addresses with a code.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restricted: bool,
+    /// The file or folder as the account sees it. For several files, the innermost folder that contains them all.
     pub path: VirtualPath,
     /// Where `path` led when the link was created.
     pub location: StoragePath,
@@ -100,6 +124,9 @@ pub struct Share {
     pub max_uses: Option<u32>,
     /// The number of uses so far. Without a maximum, it lags by a moment and omits uses without a quorum.
     pub uses: u32,
+    /// When something was first downloaded completely.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub downloaded_at: Option<UnixMillis>,
 }
 
 impl Row for Share {
@@ -132,8 +159,29 @@ impl Share {
         self.max_uses.is_some_and(|max| self.uses >= max)
     }
 
-    /// Returns the limits that apply in addition to the owner's own permissions.
-    pub fn scope(&self) -> TokenScope {
+    /// Returns the addresses of which the holder must confirm one, if the link is restricted.
+    pub fn restricted_to(&self) -> &[String] {
+        if self.restricted { &self.recipients } else { &[] }
+    }
+
+    /// Returns the link after a download of `file`, or of everything. Returns `None` if that was not the first.
+    pub fn after_download(&self, file: Option<&VirtualPath>, at: UnixMillis) -> Option<Self> {
+        let mut next = self.clone();
+        next.downloaded_at.get_or_insert(at);
+
+        if let ShareTarget::Download(files) = &mut next.target {
+            for shared in files {
+                if file.is_none_or(|path| *path == shared.path) {
+                    shared.downloaded_at.get_or_insert(at);
+                }
+            }
+        }
+
+        (next != *self).then_some(next)
+    }
+
+    /// Returns the limits that apply in addition to the owner's own permissions and to the list of files.
+    pub(crate) fn scope(&self) -> TokenScope {
         let access = match self.target {
             ShareTarget::Download(_) | ShareTarget::Folder => TokenAccess::Read,
             ShareTarget::Upload { .. } => TokenAccess::Upload,
@@ -161,10 +209,19 @@ impl Share {
         let until = owner.and_then(|owner| self.valid_until(view, &owner.spec));
         let expires_at = until.unwrap_or(self.expires_at);
 
+        let files = self.target.files().iter().map(|file| SharedFileSummary {
+            path: String::from_utf8_lossy(file.path.as_bytes()).into_owned(),
+            size: file.version.size,
+            downloaded_at: file.downloaded_at,
+        });
+
         ShareSummary {
             id: self.id.to_string(),
             account: self.owner().to_string(),
-            restricted_to: self.restricted_to.clone(),
+            recipients: self.recipients.clone(),
+            restricted_to: self.restricted_to().to_vec(),
+            files: files.collect(),
+            downloaded_at: self.downloaded_at,
             kind: self.target.kind().to_owned(),
             path: String::from_utf8_lossy(self.path.as_bytes()).into_owned(),
             state: match until {
@@ -184,6 +241,17 @@ impl Share {
     }
 }
 
+/// A file that was sent with a link.
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
+pub struct SharedFileSummary {
+    /// The file as the account sees it.
+    pub path: String,
+    /// The size in bytes.
+    pub size: u64,
+    /// When it was first downloaded completely.
+    pub downloaded_at: Option<UnixMillis>,
+}
+
 /// A share link without its secrets.
 #[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct ShareSummary {
@@ -191,13 +259,19 @@ pub struct ShareSummary {
     pub id: String,
     /// The account that created the link, or `PROVIDER/NAME`.
     pub account: String,
+    /// The e-mail addresses for which the link was created.
+    pub recipients: Vec<String>,
     /// If not empty, the link works only for those who confirm one of these e-mail addresses.
     pub restricted_to: Vec<String>,
     /// `download` or `upload`.
     #[schemars(extend("enum" = ["download", "upload"]))]
     pub kind: String,
-    /// The file or folder as the account sees it.
+    /// The file or folder as the account sees it. For several files, the innermost folder that contains them all.
     pub path: String,
+    /// The files to which the link is limited. Empty for a link to a folder and for an upload request.
+    pub files: Vec<SharedFileSummary>,
+    /// When something was first downloaded completely.
+    pub downloaded_at: Option<UnixMillis>,
     /// `active`, `expired`, `used-up`, or `suspended` while the account cannot log in or may not share.
     #[schemars(extend("enum" = ["active", "expired", "used-up", "suspended"]))]
     pub state: String,
@@ -260,6 +334,15 @@ pub enum ShareOp {
     Use(Name),
     /// Adds past uses to links without a maximum. Links that no longer exist are skipped.
     Count(Vec<(Name, u32)>),
+    /// Records a first download. A repeated one is rejected as used up, so that only one node tells the owner.
+    Downloaded {
+        /// The link.
+        id: Name,
+        /// The file, or `None` for an archive of everything.
+        file: Option<VirtualPath>,
+        /// When the download ended.
+        at: UnixMillis,
+    },
     /// Removes the link with this ID.
     Revoke(Name),
 }
@@ -325,6 +408,11 @@ impl Shares {
                         changes.push(self.insert(share));
                     }
                 }
+            }
+            ShareOp::Downloaded { id, file, at } => {
+                let share = self.by_id.get(id).ok_or(Violation::ShareRevoked)?;
+                let next = share.after_download(file.as_ref(), *at).ok_or(Violation::ShareUsedUp)?;
+                changes.push(self.insert(next));
             }
             ShareOp::Revoke(id) if self.by_id.contains_key(id) => changes.push(self.remove(id)),
             ShareOp::Revoke(_) => return Err(Violation::ShareRevoked),

@@ -31,6 +31,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::messages::ArchiveQuery;
 use super::read::{content_disposition, read_chunks};
+use super::shares::file_version;
 use super::{PREFIX, TREE_PATH, invalid_target, parameters};
 use crate::connection::Connection;
 use crate::limits::{MAX_ARCHIVE_FORM_BYTES, MAX_ARCHIVE_PATHS, MAX_CONCURRENT_ARCHIVES, TRANSFER_CHUNK_BYTES};
@@ -263,6 +264,7 @@ impl ArchiveStreamer {
 
         let session = self.guard.session();
         let file = match self.vfs.open(session, &item.path, &options).await {
+            Err(error) if item.version.is_some() => return Err(error),
             // The account has read permission, so the denial means that this is a partial upload.
             Err(VfsError::Denied(Operation::Read)) if self.vfs.permissions(session)?.can_read(&item.path) => {
                 return Ok(None);
@@ -275,6 +277,10 @@ impl ArchiveStreamer {
         let attributes = file.attributes_at_open().await?;
         if attributes.file_type != FileType::File {
             return Err(VfsError::Unsupported("no longer a regular file".into()));
+        }
+        if item.version.is_some_and(|version| version != file_version(&attributes)) {
+            file.suppress_event();
+            return Err(VfsError::NotFound);
         }
 
         self.current = Some(CurrentFile {

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
+use argosy_model::catalog::tables::shares::{SharedFile, SharedVersion};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
@@ -28,6 +29,22 @@ pub struct ArchiveItem {
     pub is_folder: bool,
     pub modified: UnixMillis,
     pub size: u64,
+    /// If set, the archive fails rather than contain another version of the file.
+    pub version: Option<SharedVersion>,
+}
+
+/// Returns the entries for the files of a link, without accessing the storage.
+pub fn shared_items(files: &[SharedFile]) -> Vec<ArchiveItem> {
+    let names = unique_names(files.iter().map(|file| file.path.file_name().unwrap_or(ROOT_NAME)));
+    let items = files.iter().zip(names).map(|(file, name)| ArchiveItem {
+        path: file.path.clone(),
+        name,
+        is_folder: false,
+        modified: file.version.modified,
+        size: file.version.size,
+        version: Some(file.version),
+    });
+    items.collect()
 }
 
 /// The path that could not be added, and the cause.
@@ -99,6 +116,7 @@ impl Planner<'_> {
             is_folder: depth.is_some(),
             modified: attributes.modified,
             size: attributes.size,
+            version: None,
         });
         Ok(())
     }

@@ -48,8 +48,9 @@ const actions = {
     // If the new name no longer matches the search, show the item in its folder.
     if (isSearch && !rows.items().some((other) => other.path === path)) await rows.load(`/files${dirname(path)}/`, { focus: path, highlight: [path] });
   },
-  share: () => shares.create(rows.targetItems()[0].kind, rows.targetItems()[0].path),
-  'request-files': () => shares.create('upload', rows.currentFolder()),
+  send: () => send(rows.targetItems()),
+  'send-files': () => send(rows.selectedItems()),
+  'request-files': () => shares.requestFiles(rows.currentFolder()),
   move: () => moveOrCopy('move-to'),
   copy: () => moveOrCopy('copy-to'),
   delete: async () => {
@@ -59,6 +60,11 @@ const actions = {
   },
   clear: () => rows.selectAll(false),
 };
+
+async function send(items) {
+  const folder = document.querySelector('[data-action=send-files]') ? rows.currentFolder() : null;
+  if (await shares.send(items, folder, (uploaded) => refresh(null, uploaded))) rows.selectAll(false);
+}
 
 async function moveOrCopy(operation) {
   const items = rows.targetItems();
@@ -92,7 +98,7 @@ document.addEventListener('click', (event) => {
   if (row && event.target.type === 'checkbox') return rows.select(row, event.target.checked, event.shiftKey);
   // Ignore the second click of a double-click. The first one opened the item, so another row may be there now.
   if (row && event.detail > 1 && !event.target.closest('.select-cell')) return event.preventDefault();
-  const link = event.target.closest('main[data-folder] a[href]');
+  const link = event.target.closest('main[data-folder] a[href]:not([download], [href^="/account"])');
   const isPlainClick = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
   if (!link || !isPlainClick) {
     if (!row || link || !isPlainClick || String(getSelection())) return undefined;

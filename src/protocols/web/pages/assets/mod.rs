@@ -14,6 +14,7 @@ const PREFIX: &str = "/assets/";
 /// Name and content of each asset.
 const FILES: &[(&str, &str)] = &[
     ("app.js", include_str!("app.js")),
+    ("attachments.js", include_str!("attachments.js")),
     ("checkpoints.js", include_str!("checkpoints.js")),
     ("dialogs.js", include_str!("dialogs.js")),
     ("files.js", include_str!("files.js")),

@@ -4,7 +4,7 @@ import { element, notify } from './dialogs.js';
 import { ACCOUNT, ACCOUNT_HEADER, basename, decodePath } from './server.js';
 
 /** The letter that each action requires in a row's `data-permissions`. */
-const PERMISSION_LETTERS = { download: 'r', share: 's', rename: 'n', move: 'n', copy: 'r', delete: 'd' };
+const PERMISSION_LETTERS = { download: 'r', send: 's', rename: 'n', move: 'n', copy: 'r', delete: 'd' };
 
 /** The path of the row that was toggled last, where a Shift-click range starts. */
 let lastToggled = null;
@@ -70,7 +70,7 @@ export function updateSelection() {
     // Hide an action that no row allows. If only this selection does not allow it, disable it instead, so that the
     // other buttons do not move under the pointer.
     button.hidden = !allRows.some((row) => allows(row.dataset.permissions)) || (action === 'copy' && !folderAllows('c'));
-    button.disabled = !selected.every((entry) => allows(entry.permissions)) || (['rename', 'share'].includes(action) && selected.length > 1);
+    button.disabled = !selected.every((entry) => allows(entry.permissions)) || (action === 'rename' && selected.length > 1);
   }
 }
 

@@ -3,11 +3,12 @@
 //! | Request | Effect |
 //! |---|---|
 //! | `GET /s/TOKEN` | Shows a page. It touches no file and counts no use, so link scanners do no harm. |
-//! | `POST /s/TOKEN` | Downloads the file, or the folder as a ZIP archive. In a folder, the field `list` lists the files, and `file` selects one. |
+//! | `POST /s/TOKEN` | Downloads the file, or several files or a folder as a ZIP archive. For those, the field `list` lists the files, and `file` selects one. |
 //! | `PUT /s/TOKEN/NAME` | Uploads a new file. |
 //!
 //! The password is the form field `password`, or the password of Basic authentication.
 
+mod completion;
 mod pass;
 
 use std::sync::Arc;
@@ -39,7 +40,7 @@ use super::{field, parse_form};
 use crate::auth::{self, LoginError};
 use crate::connection::Connection;
 use crate::files::archive;
-use crate::files::archive::plan::{ArchiveItem, collect_items};
+use crate::files::archive::plan::{ArchiveItem, collect_items, shared_items};
 use crate::limits::{
     MAX_SHARE_NAME_BYTES, MAX_SHARED_ARCHIVES, MAX_SHARED_UPLOADS, PAGE_ROWS, SHARED_ARCHIVE_WAIT, SHARED_UPLOAD_WAIT,
 };
@@ -70,7 +71,7 @@ enum Step<'a> {
     Code(&'a str),
     /// Offers the download or the upload.
     Start,
-    /// Lists the files of a folder.
+    /// Lists the files.
     Files(Vec<ArchiveItem>),
 }
 
@@ -87,6 +88,18 @@ impl Refusal {
             ReasonCode::MethodNotAllowed,
             "the holder has not confirmed an e-mail address",
         )
+    }
+
+    fn changed() -> Self {
+        Self::new(
+            ReasonCode::Conflict,
+            "the file was changed or replaced after it was shared",
+        )
+    }
+
+    /// Returns whether a file is no longer there as it was sent.
+    fn is_file_gone(&self) -> bool {
+        matches!(self.0.code, ReasonCode::NotFound | ReasonCode::Conflict)
     }
 
     fn record(&self, connection: &Connection, share: &Share) {
@@ -182,8 +195,8 @@ pub async fn handle(connection: &Connection, head: &Parts, body: &mut Incoming, 
         return refuse(connection, head, None, &Refusal::new(ReasonCode::InvalidToken, ""));
     };
 
-    let is_confirmed = share.restricted_to.is_empty() || Pass::of(connection, head, &share).is_some();
-    let result = match (&head.method, share.target) {
+    let is_confirmed = !share.restricted || Pass::of(connection, head, &share).is_some();
+    let result = match (&head.method, &share.target) {
         (&Method::GET | &Method::HEAD, _) => {
             let step = if is_confirmed { Step::Start } else { Step::Address };
             admit(connection, &share)
@@ -241,6 +254,14 @@ fn page(connection: &Connection, status: StatusCode, share: Option<&Share>, step
         sender = share.sender(&view, &owner.spec);
         Some((share, share.valid_until(&view, &owner.spec)?))
     });
+
+    let step = match (step, share) {
+        (Step::Start, Some(share)) if share.password.is_none() && share.target.files().len() > 1 => {
+            Step::Files(shared_items(share.target.files()))
+        }
+        (step, _) => step,
+    };
+
     let layout = Layout::new(connection, None);
     let mut response = render(
         &SharedPage {
@@ -320,29 +341,36 @@ async fn download(
     let vfs = &connection.vfs;
     let _busy = connection.mark_busy();
 
-    if share.target != ShareTarget::Folder {
-        return send_file(connection, head, guard, share, &share.path).await;
+    if let [file] = share.target.files() {
+        return send_file(connection, head, guard, share, &file.path).await;
     }
 
-    if vfs.permissions(guard.session())?.has_mounts_in(&share.path) {
+    let is_folder = share.target == ShareTarget::Folder;
+    if is_folder && vfs.permissions(guard.session())?.leads_elsewhere(&share.path) {
         return Err(AuthError::ShareMoved.into());
     }
+
+    let explain = |refusal: Refusal, message: &str| {
+        if !refusal.is_file_gone() {
+            return Err(refusal);
+        }
+        refusal.record(connection, share);
+        Ok(page(
+            connection,
+            StatusCode::NOT_FOUND,
+            Some(share),
+            Step::Start,
+            message,
+        ))
+    };
 
     if form.get("file").is_some() {
         let target = Target::parse(&field(form, "file")).ok();
         let path = target
             .and_then(|target| target.path.rebase(&VirtualPath::root(), &share.path))
             .ok_or(VfsError::NotFound)?;
-        return match send_file(connection, head, guard, share, &path).await {
-            Err(refusal) if refusal.0.code == ReasonCode::NotFound => Ok(page(
-                connection,
-                StatusCode::NOT_FOUND,
-                Some(share),
-                Step::Start,
-                "This file is no longer in the folder.",
-            )),
-            result => result,
-        };
+        let sent = send_file(connection, head, guard, share, &path).await;
+        return sent.or_else(|refusal| explain(refusal, "This file is no longer available."));
     }
 
     let permit = connection
@@ -352,7 +380,12 @@ async fn download(
         .await
         .ok_or_else(|| Refusal::new(ReasonCode::Busy, "too many archives are being downloaded"))?;
     let roots = [share.path.clone()];
-    let mut items = match collect_items(vfs, guard.session(), roots.to_vec()).await {
+    let items = if is_folder {
+        collect_items(vfs, guard.session(), roots.to_vec()).await
+    } else {
+        Ok(shared_items(share.target.files()))
+    };
+    let mut items = match items {
         Err((_, VfsError::Limit(_))) => {
             return Ok(page(
                 connection,
@@ -366,8 +399,16 @@ async fn download(
     };
 
     if form.get("list").is_none() {
+        if let Err(refusal) = check_versions(connection, guard.session(), share).await {
+            return explain(
+                refusal,
+                "Some files are no longer available. Download the others one by one.",
+            );
+        }
+
         connection.service.node.authenticator.count_share_use(share).await?;
-        return Ok(archive::respond(vfs, guard, permit, &roots, items));
+        let response = archive::respond(vfs, guard, permit, &roots, items);
+        return Ok(completion::record(connection, share, None, response));
     }
 
     items.retain(|item| !item.is_folder);
@@ -383,6 +424,16 @@ async fn download(
     )
 }
 
+/// Checks that all files of `share` are as they were sent, so that an archive is refused before it counts as a use.
+async fn check_versions(connection: &Connection, session: &Arc<Session>, share: &Share) -> Result<(), Refusal> {
+    for file in share.target.files() {
+        if files::shares::current_version(connection, session, &file.path).await? != file.version {
+            return Err(Refusal::changed());
+        }
+    }
+    Ok(())
+}
+
 async fn send_file(
     connection: &Connection,
     head: &Parts,
@@ -396,20 +447,20 @@ async fn send_file(
         None
     };
 
-    let changed = || {
-        Refusal::new(
-            ReasonCode::Conflict,
-            "the file was changed or replaced after it was shared",
-        )
+    let version = if share.target == ShareTarget::Folder {
+        None
+    } else {
+        let shared = share.target.files().iter().find(|file| file.path == *path);
+        Some(shared.ok_or(VfsError::NotFound)?.version)
     };
+
     let file = connection.vfs.open_unless_folder(guard.session(), path).await?;
-    let file = file.ok_or_else(changed)?;
+    let file = file.ok_or_else(Refusal::changed)?;
 
     let admitted = async {
         let attributes = file.attributes_at_open().await?;
-        if matches!(share.target, ShareTarget::Download(version) if files::shares::file_version(&attributes) != version)
-        {
-            return Err(changed());
+        if version.is_some_and(|version| version != files::shares::file_version(&attributes)) {
+            return Err(Refusal::changed());
         }
         connection.service.node.authenticator.count_share_use(share).await?;
         Ok(attributes)
@@ -430,7 +481,7 @@ async fn send_file(
         response::set_static_header(&mut response, header::ACCEPT_RANGES, "none");
     }
 
-    Ok(response)
+    Ok(completion::record(connection, share, Some(path.clone()), response))
 }
 
 async fn upload(
