@@ -419,6 +419,7 @@ mod tests {
             "storage admin_token: admin_endpoints",
             "storage bearer_token: proxy type url",
             "storage password: host port proxy security type",
+            "storage password: host port proxy share type",
             "storage password: host port proxy type",
             "storage password: proxy type url",
             "storage proxy_password: proxy",
