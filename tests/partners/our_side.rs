@@ -59,24 +59,34 @@ fn one_account_of_ours_serves_each_partner_until_it_is_deleted() {
 
     let dead_end = "no account or transfer of ours uses";
     assert!(create("lone").assert_ok().combined().contains(dead_end));
-    let created = create(&format!("acme --our-account erp --our-key-file {key}"));
+    let created = create(&format!("acme --our-account erp --our-key-file {key} --quota-size 8"));
     assert!(!created.assert_ok().combined().contains(dead_end));
     create("bolt --our-account erp --direction out").assert_ok();
 
+    // The order fits into the quota only once.
     upload(&cluster, "acme", "inbox/order.csv", "order");
     upload(&cluster, "erp", "bolt/outbox/invoice.csv", "invoice");
     assert_eq!(collect(&cluster, "erp", "acme/inbox/order.csv"), "order");
     assert_eq!(collect(&cluster, "bolt", "outbox/invoice.csv"), "invoice");
 
     // No grant lets it break a route.
-    run("account grant add erp --path / --allow write,rename --wait").assert_ok();
+    run("account grant add erp --path / --allow all --wait").assert_ok();
+    run(&format!(
+        "account create colleague --key-file {key} --home-folder /erp --allow-nested-homes true --wait"
+    ))
+    .assert_ok();
     let erp = login(&cluster, "erp");
+    erp.sftp(&format!("put {key} loose\nmkdir folder")).assert_ok();
     for command in [
         format!("put {key} acme/inbox/"),
         format!("put {key} acme/"),
         "rename acme other".to_owned(),
+        "rename loose acme/inbox/loose".to_owned(),
+        "rename folder acme/outbox/folder".to_owned(),
+        "mkdir acme/outbox/may".to_owned(),
     ] {
         erp.sftp(&command).assert_failed();
+        login(&cluster, "colleague").sftp(&command).assert_failed();
     }
 
     let shown = run("partner show acme").assert_ok().stdout;
@@ -84,6 +94,7 @@ fn one_account_of_ours_serves_each_partner_until_it_is_deleted() {
     run("partner test acme").assert_ok();
     run("account delete erp --yes").assert_failed();
 
+    run("partner set acme --quota-size none").assert_ok();
     run(&format!("file upload {key} bucket:/erp/acme/inbox/")).assert_ok();
     let review = run("partner delete acme --dry-run").assert_ok().combined();
     assert!(review.contains("bucket:/erp/acme/inbox still has files"), "{review}");

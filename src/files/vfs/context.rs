@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_model::access::{Access, Decision, may_move_folder};
-use argosy_model::catalog::{Mount, Operation, Storage, View};
+use argosy_model::catalog::{Mount, ObjectId, Operation, Storage, StoragePath, View};
 use argosy_model::identity::{ExternalIdentity, effective_account};
 use argosy_model::path::{VirtualPath, windows};
 use argosy_session::{CloseReason, Session};
@@ -43,8 +43,34 @@ pub(super) struct OpContext {
     pub(super) peer: SocketAddr,
     /// ID of the calling client within its session, if known.
     client: Option<u64>,
+    /// Where the upload that this context authorizes was opened.
+    upload_start: Option<UploadStart>,
     started_at: Instant,
     access_cache: Arc<Mutex<AccessCache>>,
+}
+
+/// The path at which an upload was opened, and the partner that owned it then.
+#[derive(Clone)]
+struct UploadStart {
+    location: StoragePath,
+    owner: Option<ObjectId>,
+}
+
+impl UploadStart {
+    fn new(view: &View, location: StoragePath) -> Self {
+        let owner = view.folder_owner(&location).map(|partner| partner.id);
+        Self { location, owner }
+    }
+
+    /// Keeps a file for a deleted partner from reaching the next one of its name.
+    fn check_owner(&self, view: &View) -> Result<(), VfsError> {
+        if view.folder_owner(&self.location).map(|partner| partner.id) == self.owner {
+            return Ok(());
+        }
+
+        let reason = "the partner of this upload's folder was deleted or has changed";
+        Err(VfsError::Revoked(CloseReason::Revoked(reason.to_owned())))
+    }
 }
 
 /// The account's `Access` for the most recently used view.
@@ -150,6 +176,7 @@ impl OpContext {
             protocol,
             peer,
             client,
+            upload_start: None,
             started_at: Instant::now(),
             access_cache: Arc::default(),
         }
@@ -319,7 +346,14 @@ impl OpContext {
             // Let the permission check choose the error: denied next to a mount, otherwise not found.
             return self.locate_authorized(operation, path).and(Err(VfsError::NotFound));
         };
-        let (backend, request) = self.request(mounted);
+
+        let mut context = self.clone();
+        if operation == Operation::Write {
+            let location = super::quota::storage_path(&mounted.clone().into());
+            context.upload_start = Some(UploadStart::new(&(self.inner.view)(), location));
+        }
+
+        let (backend, request) = context.request(mounted);
         request.caller.authorize_lookup(operation, path)?;
         if operation == Operation::Write {
             check_new_name(&request.mounted)?;
@@ -393,6 +427,14 @@ impl Policy for OpContext {
 
     fn authorize_move(&self, file_type: FileType, from: &Location, to: &Location) -> Result<(), VfsError> {
         let access = self.access()?;
+        let creation = match file_type {
+            FileType::Folder => Operation::MakeFolder,
+            _ => Operation::Write,
+        };
+        if access.move_breaks_route(creation, &from.path, &to.path) {
+            return Err(VfsError::Denied(creation));
+        }
+
         if file_type == FileType::Folder {
             let has_links = from.path != from.mounted.path || to.path != to.mounted.path;
             let allowed = may_move_folder(&access, &from.mounted.path, &to.mounted.path)
@@ -418,7 +460,12 @@ impl Policy for OpContext {
         } else {
             "file"
         };
-        check_mounted(&*self.access()?, mounted, operation, subject)
+
+        let access = self.access()?;
+        if let Some(start) = &self.upload_start {
+            start.check_owner(access.view())?;
+        }
+        check_mounted(&access, mounted, operation, subject)
     }
 
     fn leads_to_mount(&self, path: &VirtualPath) -> Result<bool, VfsError> {
@@ -431,7 +478,7 @@ impl Policy for OpContext {
 }
 
 /// Returns the key of the staging area of an account.
-pub(super) fn staging_owner(account: impl std::fmt::Display, id: argosy_model::catalog::ObjectId) -> Arc<str> {
+pub(super) fn staging_owner(account: impl std::fmt::Display, id: ObjectId) -> Arc<str> {
     format!("{account}/{id}").into()
 }
 

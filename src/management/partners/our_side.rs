@@ -82,9 +82,7 @@ pub fn folders(view: &View, partner: &Object<Partner>) -> Vec<OurFolder> {
         .iter()
         .filter_map(|name| view.accounts.get(name.name()))
     {
-        let Some(home) = &account.spec.home else { continue };
-        let is_in_home =
-            |owned: &StoragePath| home.storage == owned.storage && owned.path.parent().as_ref() == Some(&home.folder);
+        let is_in_home = |owned: &StoragePath| account.spec.has_directly_in_home(owned);
         let owned = Vec::from_iter(partner.spec.locations().filter(is_in_home));
 
         for (location, operation) in transfer_ends(view, &partner.name) {

@@ -8,6 +8,7 @@ mod budgets;
 mod past_use;
 mod removals;
 mod revocations;
+mod shares;
 mod suspensions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -631,28 +632,7 @@ fn change_operational(
         }
     }
 
-    // Share links end with their account, and with the password that may have created them.
-    let deleted = touched
-        .iter()
-        .filter(|(key, put)| key.kind == Kind::Account && put.is_none());
-    let deleted = deleted.map(|(key, _)| &key.name);
-    for name in deleted.chain(before.accounts_losing_links(&command.transaction)) {
-        next.operational
-            .shares
-            .remove_account(&name.clone().into(), &mut changes);
-    }
-
-    // The share links of external users end with their provider, and when it can no longer tell who has left.
-    for key in touched.keys().filter(|key| key.kind == Kind::IdentityProvider) {
-        let can_look_up = |view: &View| {
-            view.identity_providers
-                .get(&key.name)
-                .map(|provider| provider.spec.can_look_up())
-        };
-        if can_look_up(next) < can_look_up(before) {
-            next.operational.shares.remove_provider(&key.name, &mut changes);
-        }
-    }
+    changes.extend(shares::follow(before, next, touched, &command.transaction));
 
     for key in touched.keys().filter(|key| key.kind == Kind::Storage) {
         changes.extend(storage_files::follow_storage(next, &key.name));

@@ -35,7 +35,7 @@ impl Access {
                 format!("{object} is read-only")
             }
             Some(EffectiveMount { mount, .. }) if self.breaks_route(mount, operation, path) => {
-                "a partner's folders keep their names, and take only uploads that a transfer sends".to_owned()
+                "a partner's folders keep their layout, and take only uploads that a transfer sends".to_owned()
             }
             Some(effective) => {
                 let covers = |scope: &GrantScope, denies| match_path.is_covered_by(scope, denies);

@@ -52,7 +52,7 @@ pub use explain::Explanation;
 pub use file_filters::FileFilterError;
 pub use move_check::may_move_folder;
 use path_match::MatchPath;
-pub use quotas::{configured_quotas, has_inherited_quotas};
+pub use quotas::{Departure, configured_quotas, has_inherited_quotas};
 pub use reach::Reach;
 
 use crate::catalog::tables::shares::{Share, ShareTarget};

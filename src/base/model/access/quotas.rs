@@ -16,6 +16,23 @@ const MAX_EXAMINED_MOUNTS: usize = 256;
 /// [unpacking folder](View::unpacking_folders) all belong to one partner.
 const MAX_EXAMINED_DESTINATIONS: usize = 8;
 
+/// The file that leaves its folder once another one has been written in its place.
+#[derive(Debug, Clone)]
+pub struct Departure {
+    /// Its present path.
+    pub from: StoragePath,
+    /// Where it is kept afterwards, if it is.
+    pub archive: Option<StoragePath>,
+}
+
+impl Departure {
+    /// Returns whether a quota on `folders` counts the file now, and not afterwards.
+    pub fn frees(&self, folders: &[StoragePath]) -> bool {
+        let is_counted = |path: &StoragePath| folders.iter().any(|folder| path.is_within(folder));
+        is_counted(&self.from) && !self.archive.as_ref().is_some_and(is_counted)
+    }
+}
+
 impl Access {
     /// Iterates over the mounts whose folders have a quota for this account. The home takes each limit that it does not
     /// set from the first group that does.
@@ -40,8 +57,12 @@ impl View {
         self.owner_quotas_for_move(None, path)
     }
 
-    /// Like [`owner_quotas`](Self::owner_quotas), without the owners that already have the file at `from`.
-    pub fn owner_quotas_for_move(&self, from: Option<&StoragePath>, path: &StoragePath) -> Vec<(StoragePath, Quota)> {
+    /// Like [`owner_quotas`](Self::owner_quotas), without those that `departure` frees.
+    pub fn owner_quotas_for_move(
+        &self,
+        departure: Option<&Departure>,
+        path: &StoragePath,
+    ) -> Vec<(StoragePath, Quota)> {
         if self.tenants.is_empty() && self.partners.is_empty() {
             return Vec::new();
         }
@@ -53,7 +74,7 @@ impl View {
             let Some(folder) = all.iter().find(|folder| path.is_within(folder)).cloned() else {
                 continue;
             };
-            if from.is_some_and(|from| all.iter().any(|own| from.is_within(own))) {
+            if departure.is_some_and(|departure| departure.frees(&all)) {
                 continue;
             }
 
@@ -366,8 +387,17 @@ mod tests {
     #[test]
     fn move_is_limited_only_by_a_new_owner() {
         let view = site();
-        for (from, is_limited) in [("/other/a", true), ("/acme/a", false), ("/old/in/a", false)] {
-            let quotas = view.owner_quotas_for_move(Some(&at(from)), &at("/old/a"));
+        for (from, archive, is_limited) in [
+            ("/other/a", None, true),
+            ("/acme/a", None, false),
+            ("/old/in/a", Some("/sent/a"), false),
+            ("/old/in/a", Some("/acme/sent/a"), true),
+        ] {
+            let departure = Departure {
+                from: at(from),
+                archive: archive.map(at),
+            };
+            let quotas = view.owner_quotas_for_move(Some(&departure), &at("/old/a"));
             assert_eq!(!quotas.is_empty(), is_limited, "{from}");
         }
     }

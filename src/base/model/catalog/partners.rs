@@ -32,6 +32,16 @@ impl View {
         Some(partner)
     }
 
+    /// Returns the partner that has `location` in one of its `folders`.
+    pub fn folder_owner(&self, location: &StoragePath) -> Option<&Object<Partner>> {
+        if self.partners.is_empty() {
+            return None;
+        }
+
+        let mut owners = self.folder_users(location, Relation::CONTAINING, &[Role::Owner]);
+        self.partner_of(Kind::Partner, owners.next()?.key.name.as_str())
+    }
+
     /// Returns the partner that owns `folder` or its storage, or else the only one whose account has its home there.
     pub fn partner_at(&self, folder: &StoragePath) -> Option<&Object<Partner>> {
         /// Maximum number of homes that are examined.

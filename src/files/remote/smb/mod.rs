@@ -45,6 +45,10 @@ const BASIC_INFORMATION: u8 = 4;
 const RENAME_INFORMATION: u8 = 10;
 const DISPOSITION_INFORMATION: u8 = 13;
 
+// The attributes of a file (MS-FSCC, section 2.6).
+const READ_ONLY: u32 = 0x1;
+const NO_ATTRIBUTES: u32 = 0x80;
+
 /// The start of 1970 in milliseconds since 1601, from which Windows counts.
 const UNIX_EPOCH_MILLIS: i64 = 11_644_473_600_000;
 const TICKS_PER_MILLI: i64 = 10_000;
@@ -183,7 +187,26 @@ impl SmbClient {
         let path = self.locate(path).await?;
         let opening = self.0.opening(&path, FileAccessMask::DELETE, options | NO_FOLLOW);
 
-        retry_in_use(|| self.set(&opening, DISPOSITION_INFORMATION, &[1])).await
+        let delete = || retry_in_use(|| self.set(&opening, DISPOSITION_INFORMATION, &[1]));
+        match delete().await {
+            Err(RemoteError::Denied(_)) if self.make_writable(&path).await => delete().await,
+            result => result,
+        }
+    }
+
+    /// Clears the read-only attribute, which prevents a deletion and survives copying. Returns whether it has done so.
+    async fn make_writable(&self, path: &str) -> bool {
+        let opening = self.0.opening(path, FileAccessMask::FILE_WRITE_ATTRIBUTES, NO_FOLLOW);
+        let found = self.0.visit(&opening).await;
+        if !found.is_ok_and(|found| found.file_attributes & READ_ONLY != 0) {
+            return false;
+        }
+
+        // The zeros keep the times.
+        let fields = [0, 0, 0, 0, NO_ATTRIBUTES.into()].map(u64::to_le_bytes);
+        self.set(&opening, BASIC_INFORMATION, fields.as_flattened())
+            .await
+            .is_ok()
     }
 }
 

@@ -226,6 +226,22 @@ async fn file_that_is_open_for_writing_is_left_alone() {
 
 #[tokio::test]
 #[ignore = "needs Samba"]
+async fn read_only_file_can_be_removed() {
+    let server = Samba::start_with("store dos attributes = yes");
+    let client = connect(&connector(&server)).await;
+    put(&client, "a", WriteMode::New, SECRET).await.unwrap();
+
+    let mut program = server.client();
+    std::io::Write::write_all(program.stdin.as_mut().unwrap(), b"setmode a +r\n").unwrap();
+    program.wait_with_output().unwrap();
+    assert!(put(&client, "a", WriteMode::Replace, b"").await.is_err());
+
+    client.remove(b"a").await.unwrap();
+    assert!(!client.exists("a").await.unwrap());
+}
+
+#[tokio::test]
+#[ignore = "needs Samba"]
 async fn aliases_and_unfit_names_are_refused() {
     let server = Samba::start_with("mangled names = yes");
     let client = connect(&connector(&server)).await;

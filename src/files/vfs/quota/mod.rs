@@ -13,6 +13,7 @@ mod paths;
 use std::sync::Arc;
 
 use argosy_events::Event;
+use argosy_model::access::Departure;
 use argosy_model::catalog::tables::quota_usage::{Amount, QuotaLabel};
 use argosy_model::catalog::{Quota, StoragePath, View, inherit};
 use argosy_model::path::VirtualPath;
@@ -150,14 +151,14 @@ impl Inner {
         !self.counted_folders(&storage_path(&mounted.clone().into())).is_empty()
     }
 
-    /// Holds `amount` in the quotas of the folders that contain `mounted`, for a job. For a file that is moved,
-    /// `from` is its present path, and the quotas that already count it are skipped.
+    /// Holds `amount` in the quotas of the folders that contain `mounted`, for a job. The quotas that
+    /// `departure` frees are skipped.
     ///
     /// # Errors
     /// Fails with `QuotaExceeded` if there is no room at present, and with `Limit` if the amount exceeds a whole quota.
     pub(crate) async fn hold_for_job(
         &self,
-        from: Option<&StoragePath>,
+        departure: Option<&Departure>,
         mounted: &MountedPath,
         amount: Amount,
     ) -> Result<QuotaHold, VfsError> {
@@ -165,8 +166,8 @@ impl Inner {
         let path = storage_path(&mounted.clone().into());
 
         let mut targets = self.counted_folders(&path);
-        if let Some(from) = from {
-            targets.retain(|folder, _| !from.is_within(folder));
+        if let Some(departure) = departure {
+            targets.retain(|folder, _| !departure.frees(std::slice::from_ref(folder)));
         }
         for (folder, label) in &mut targets {
             *label = (view.operational.quotas.folders.get(folder))
@@ -179,7 +180,7 @@ impl Inner {
             whole = whole.stricter(label.limit);
         }
 
-        limit_to_owners(&mut targets, view.owner_quotas_for_move(from, &path));
+        limit_to_owners(&mut targets, view.owner_quotas_for_move(departure, &path));
 
         let charge = self.quotas.charge(targets);
         let Err(refusal) = charge.hold(amount).await else {

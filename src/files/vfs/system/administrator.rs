@@ -137,7 +137,7 @@ impl AdminFiles {
         let endpoint = self.target_endpoint(&file.location())?;
         let size = upload.size;
 
-        let _room = endpoint.hold_quota(&file.path, size, upload.replace).await?;
+        let _room = endpoint.hold_quota(&file.path, size, upload.replace, None).await?;
         self.write(&endpoint, &file.path, upload).boxed().await?;
 
         file.size = Some(size);

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use argosy_model::access::Departure;
 use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{
     Durability, Object, ScanFailurePolicy, Storage, StorageBackend, StorageCapabilities, StoragePath,
@@ -223,27 +224,36 @@ impl Endpoint {
         }
     }
 
-    /// Holds room for a file of `size` bytes in the quotas, until it has been published.
-    pub async fn hold_quota(&self, target: &VirtualPath, size: u64, replace: bool) -> Result<QuotaHold, VfsError> {
+    /// Holds room for a file of `size` bytes in the quotas, until it has been published. It needs none in those that
+    /// `departure` frees.
+    pub async fn hold_quota(
+        &self,
+        target: &VirtualPath,
+        size: u64,
+        replace: bool,
+        departure: Option<&Departure>,
+    ) -> Result<QuotaHold, VfsError> {
         let replaced = self.replaced_by(target, replace).await?;
         let growth = Amount::file(size) - replaced.map_or(Amount::ZERO, Amount::file);
         let mounted = self.0.request(target)?.1.mounted;
         self.0
             .inner
-            .hold_for_job(None, &mounted, growth.max(Amount::ZERO))
+            .hold_for_job(departure, &mounted, growth.max(Amount::ZERO))
             .await
     }
 
-    /// Like [`hold_quota`](Self::hold_quota), for a file that leaves `from`. A quota that covers both is not affected.
+    /// Like [`hold_quota`](Self::hold_quota), for a file that is itself moved from `from`.
     pub async fn hold_quota_for_move(
         &self,
         from: &StoragePath,
         target: &VirtualPath,
         size: u64,
     ) -> Result<QuotaHold, VfsError> {
-        let mounted = self.0.request(target)?.1.mounted;
-        let amount = Amount::file(size);
-        self.0.inner.hold_for_job(Some(from), &mounted, amount).await
+        let departure = Departure {
+            from: from.clone(),
+            archive: None,
+        };
+        self.hold_quota(target, size, false, Some(&departure)).await
     }
 
     /// Counts a published file in the quotas and announces its arrival.

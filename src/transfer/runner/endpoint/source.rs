@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use argosy_delivery::{Fault, FaultKind, SetAside, Source};
+use argosy_model::access::Departure;
 use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -164,6 +165,18 @@ impl SourcePath {
     /// Returns the copies that have been made of a remote file.
     pub fn copies(&self) -> &SourceCopies {
         &self.copies
+    }
+
+    /// Returns how the file leaves its folder after its delivery, if it does.
+    pub fn departure(&self) -> Option<Departure> {
+        let archive = match &self.disposal {
+            Disposal::Keep | Disposal::Rename(_) => return None,
+            Disposal::Delete => None,
+            Disposal::Archive(archive, path) => Some(StoragePath::new(&archive.storage().name, path)),
+        };
+
+        let from = StoragePath::new(&self.endpoint.storage().name, &self.path);
+        Some(Departure { from, archive })
     }
 
     /// Returns where this attempt has moved the file.

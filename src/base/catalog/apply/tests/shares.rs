@@ -190,3 +190,29 @@ fn password_change_revokes_links() {
         assert_eq!(fixture.catalog.view.operational.shares.all().len(), links);
     }
 }
+
+#[test]
+fn link_to_a_folder_ends_when_that_changes_partner() {
+    let owner = serde_json::json!({ "folders": [{ "storage": "files", "path": "/erp/acme" }] });
+    let create = put("acme", Kind::Partner.deserialize_spec(&owner).unwrap());
+    let mut fixture = Fixture::new();
+    let mut spec = account("files");
+    if let Spec::Account(account) = &mut spec {
+        account.allow_nested_homes = true;
+    }
+    fixture.apply_as_root(put("alice", spec));
+
+    for change in [create, delete(Kind::Partner, "acme")] {
+        for (id, path) in [("inside", "/erp/acme/inbox"), ("beside", "/other/acme")] {
+            let mut link = share(id, i64::MAX);
+            link.location.path = VirtualPath::parse(path.as_bytes()).unwrap();
+            fixture.apply_as_root(only(OperationalOp::Share(ShareOp::Create(Box::new(link)))));
+        }
+        assert_eq!(fixture.catalog.view.operational.shares.all().len(), 2);
+
+        assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
+        let remaining = Vec::from_iter(fixture.catalog.view.operational.shares.all().keys().cloned());
+        assert_eq!(remaining, [name("beside")]);
+    }
+    fixture.check_restored();
+}

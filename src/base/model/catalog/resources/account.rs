@@ -12,8 +12,8 @@ use crate::catalog::limits::{
 };
 use crate::catalog::{
     AccountToken, AdminRole, AllowList, BoxedDefault, CredentialKind, FieldError, Grant, Group, Kind, KindMetadata,
-    Mount, Network, ObjectKey, Partner, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential,
-    Tenant, USERNAME_PLACEHOLDER,
+    Mount, Network, ObjectKey, Partner, PasswordHash, Ref, Resource, Restrictions, Sharing, StoragePath,
+    TemporaryCredential, Tenant, USERNAME_PLACEHOLDER,
 };
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
@@ -121,6 +121,13 @@ pub struct Account {
 }
 
 impl Account {
+    /// Returns whether `folder` is an entry of the account's home.
+    pub fn has_directly_in_home(&self, folder: &StoragePath) -> bool {
+        let is_parent =
+            |home: &Mount| home.storage == folder.storage && folder.path.parent().as_ref() == Some(&home.folder);
+        self.home.as_ref().is_some_and(is_parent)
+    }
+
     /// Returns the objects that the account refers to. A test compares this with the schema.
     pub(in crate::catalog) fn references(&self) -> Vec<ObjectKey> {
         let mut found = Vec::from_iter(

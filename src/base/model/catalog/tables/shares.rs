@@ -427,6 +427,13 @@ impl Shares {
         changes.extend(ids.iter().map(|id| self.remove(id)));
     }
 
+    /// Removes the links that `is_selected`.
+    pub fn remove_selected(&mut self, is_selected: impl Fn(&Share) -> bool, changes: &mut Vec<Change>) {
+        let selected = self.by_id.values().filter(|share| is_selected(share));
+        let ids = Vec::from_iter(selected.map(|share| share.id.clone()));
+        changes.extend(ids.iter().map(|id| self.remove(id)));
+    }
+
     /// Removes the links of all users of an identity provider.
     pub fn remove_provider(&mut self, provider: &Name, changes: &mut Vec<Change>) {
         for owner in self

@@ -1,13 +1,14 @@
-//! Tests for changing a storage's root while it is in use.
+//! Tests for changing a storage's root while it is in use, or the partner of a folder.
 
 use std::time::Duration;
 
+use argosy_model::catalog::{Kind, ObjectKey};
 use argosy_storage::names::DATA_DIR_MARKER;
 use bytes::Bytes;
 use tempfile::TempDir;
 
 use crate::VfsError;
-use crate::tests::fixture::{Fixture, User, path, reading, resuming};
+use crate::tests::fixture::{Fixture, User, name, path, reading, resuming};
 
 /// Points the storage at a new empty folder.
 fn change_root(fixture: &Fixture) -> TempDir {
@@ -132,4 +133,29 @@ async fn root_must_not_be_in_proc() {
         fixture.update_storage(|storage| storage.posix_mut().root = root.clone());
         assert!(alice.lstat("/").await.is_err(), "{root}");
     }
+}
+
+#[tokio::test]
+async fn upload_is_not_published_after_its_folder_has_changed_partner() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    alice.create_folder("/acme").await.unwrap();
+
+    let set_owner = |is_present: bool| {
+        let spec = serde_json::json!({ "folders": [{ "storage": "disk", "path": "/alice/acme" }] });
+        let spec = is_present.then(|| Kind::Partner.deserialize_spec(&spec).unwrap());
+        let key = ObjectKey::new(Kind::Partner, &name("acme"));
+        fixture.update_view(|view| view.substitute(&key, spec).unwrap());
+    };
+
+    for is_created in [true, false] {
+        let inside = alice.start_upload("/acme/a", b"1").await;
+        let beside = alice.start_upload("/a", b"1").await;
+        set_owner(is_created);
+
+        let committed = inside.commit().await;
+        assert!(matches!(committed, Err(VfsError::Revoked(_))), "{committed:?}");
+        beside.commit().await.unwrap();
+    }
+    assert_eq!(fixture.read_file("acme/a"), None);
 }

@@ -125,6 +125,11 @@ async fn create(
                 let secret = password.or(invitation.map(|invitation| invitation.url));
                 problem = problem.with_pending_secret(name, secret.as_deref());
             }
+
+            if problem.code == ProblemCode::ApprovalPending {
+                let hints = Vec::from_iter(problem.hint.take().into_iter().chain(blueprint.warnings));
+                problem = problem.with_hint(hints.join("; "));
+            }
             return Err(problem);
         }
     };

@@ -191,7 +191,7 @@ fn uncollected_files(view: &View, transaction: &Transaction, details: &PartnerDe
         .collect()
 }
 
-/// Describes the files from the partner that are still in the folders of our accounts, and that go with it.
+/// Describes the files that are still in the partner's folders in our accounts, and that go with it.
 async fn files_for_our_accounts(call: &Call, partner: &Name) -> Vec<String> {
     let view = call.view();
     let Some((files, partner)) = call.files.as_deref().zip(view.partners.get(partner)) else {
@@ -210,9 +210,6 @@ async fn files_for_our_accounts(call: &Call, partner: &Name) -> Vec<String> {
         let Some(storage) = view.storages.get(&location.storage) else {
             continue;
         };
-        if operation != Operation::Read {
-            continue;
-        }
 
         let listing = files.list(storage.clone(), location.path.clone(), String::new());
         let verb = match until(deadline, listing).await {
@@ -221,9 +218,10 @@ async fn files_for_our_accounts(call: &Call, partner: &Name) -> Vec<String> {
             Ok(_) => "still has",
             Err(_) => "may still have",
         };
-        clauses.push(format!(
-            "{location} {verb} files, which account `{account}` can then no longer collect"
-        ));
+        clauses.push(match operation {
+            Operation::Read => format!("{location} {verb} files, which account `{account}` can then no longer collect"),
+            _ => format!("{location} {verb} files of account `{account}`, which are then not sent"),
+        });
     }
 
     clauses

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use argosy_delivery::{Completion, Content, Destinations, Fault, FaultKind, InDoubt, Outputs, Probe, Source, Step};
 use argosy_events::{Event, TransferredFile};
+use argosy_model::access::Departure;
 use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTemplate, OverwriteRule, StoragePath};
 use argosy_model::path::VirtualPath;
@@ -468,6 +469,19 @@ impl Attempt<'_> {
         Ok(handle)
     }
 
+    /// Returns the departure of the source, if an output of `size` bytes for `route` merely takes its place. Without
+    /// that, a quota that covers both would have to hold the file twice, and a full inbox could never be emptied.
+    fn departure_for(&self, route: &Route, size: u64) -> Option<Departure> {
+        let is_only_output = self.routes().count() == 1 && self.outputs.current.lock().len() == 1;
+        let mut steps = self.config.spec.steps.iter().chain(&route.spec.steps);
+        let is_expanded = size > self.file.version.size && steps.any(|step| step.can_expand());
+
+        if !is_only_output || is_expanded || self.resend().is_some() {
+            return None;
+        }
+        self.source.departure()
+    }
+
     async fn write_output(&self, route: &Route, index: u32, handle: &Handle) -> Result<Handle, Fault> {
         let mut content = match self.output(route, index)? {
             Output::File(number) => self.output_file(number)?.content,
@@ -488,8 +502,9 @@ impl Attempt<'_> {
         let destination = self.destination(&route.key, handle.is_marker)?;
         let endpoint = destination.endpoint;
         let replace = destination.spec.overwrite == OverwriteRule::Replace;
+        let departure = self.departure_for(route, content.size());
         let quota = endpoint
-            .hold_quota(&handle.path, content.size(), replace)
+            .hold_quota(&handle.path, content.size(), replace, departure.as_ref())
             .or_fault(endpoint)
             .await?;
         let written = destination.write(handle, &content, &self.slot.progress.copied).await?;

@@ -23,7 +23,7 @@ pub struct RemoteSettings {
     #[schemars(length(max = 1024), extend("x-label" = "Root folder"))]
     pub root: String,
     /// The user name on the server. SFTP and SMB require one; the other types log in anonymously without it.
-    /// A Windows domain user is `DOMAIN\user` or `user@domain`.
+    /// A Windows domain user is `DOMAIN\user`.
     #[schemars(length(min = 1, max = 256))]
     pub username: Option<String>,
     /// The password on the server.
