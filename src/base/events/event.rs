@@ -1359,7 +1359,7 @@ events! {
     },
     /// An attempt to transfer a file failed. The next one is at `retry_at`.
     #[event(273, "transfer-retrying", Warning, TransferFailed)]
-    #[sentence(Always, "Transfer {transfer} will try {file} again", "The delivery of {file} is delayed")]
+    #[sentence(Always, "Transfer {transfer} will try {file} again", "The processing of {file} is delayed")]
     TransferRetrying {
         #[serde(flatten)]
         file: TransferredFile,
@@ -1372,7 +1372,7 @@ events! {
     /// A transfer gave up on a file, which stays in the source until it changes or an operator retries it, or was
     /// moved to the error folder as `target`.
     #[event(274, "transfer-failed", Error, TransferFailed)]
-    #[sentence(Always, "Transfer {transfer} failed to deliver {file}", "{file} could not be delivered")]
+    #[sentence(Always, "Transfer {transfer} gave up on {file}", "{file} could not be fully processed")]
     TransferFailed {
         #[serde(flatten)]
         file: TransferredFile,

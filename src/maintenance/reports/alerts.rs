@@ -1,7 +1,7 @@
 //! Says what an alert means, what happens next and what can be done. The console, the command line and the mail share it.
 
 use argosy_model::catalog::tables::alerts::{Alert, AlertFile, AlertState, Cause};
-use argosy_model::catalog::{Kind, ObjectKey, View};
+use argosy_model::catalog::{Kind, ObjectKey, TransferMode, View};
 use argosy_model::health::{Explanation, Remedy, RemedyAction};
 use argosy_util::text::{capitalize, excerpt, plural};
 
@@ -132,6 +132,7 @@ impl Wording<'_> {
             Cause::Blocked => format!("We cannot exchange files with {party}"),
             Cause::InDoubt => format!("It is unknown whether {of_party} {} delivered", verb("was", "were")),
             Cause::Failed => format!("{of_party} could not be delivered"),
+            Cause::NotRemoved => format!("{of_party} {}", self.not_removed(is_one)),
             Cause::Late if self.alert.partner.is_some() => format!("Expected files of {party} are late"),
             Cause::Late => format!("The files for `{}` are late", subject.name),
             Cause::Misconfigured => capitalize(&self.alert.detail.detail),
@@ -162,6 +163,21 @@ impl Wording<'_> {
         }
     }
 
+    /// Says what has failed after a delivery. A transfer that only removes old files delivers none.
+    fn not_removed(&self, is_one: bool) -> String {
+        let transfer = self.view.transfers.get(&self.alert.subject.name);
+        let was = if is_one { "was" } else { "were" };
+        let its = if is_one { "its" } else { "their" };
+
+        match transfer.map(|transfer| &transfer.spec) {
+            Some(spec) if spec.mode == TransferMode::Retention => "could not be removed".to_owned(),
+            Some(spec) if spec.after_script.is_some() => {
+                format!("{was} delivered, but the script or the removal from {its} source has failed")
+            }
+            _ => format!("{was} delivered, but could not be removed from {its} source"),
+        }
+    }
+
     /// Like [`Self::party`], at the start of a sentence.
     fn actor(&self) -> String {
         match self.alert.partner {
@@ -176,8 +192,9 @@ impl Wording<'_> {
                 "Argosy keeps trying, and the files wait"
             }
             Cause::InDoubt => "Nothing is sent until you decide; ask the recipient first",
-            Cause::Failed if self.alert.state() == AlertState::Waiting => "Argosy tries again",
+            Cause::Failed | Cause::NotRemoved if self.alert.state() == AlertState::Waiting => "Argosy tries again",
             Cause::Failed => "After the last attempt, nothing is sent until you retry",
+            Cause::NotRemoved => "Do not send it again; a retry repeats only what follows the delivery",
             Cause::Late => "This ends when the files arrive",
             Cause::Misconfigured => "This ends when the configuration is corrected",
             Cause::Infected => "Nothing was stored; tell the sender",
@@ -204,7 +221,7 @@ impl Wording<'_> {
             Cause::Unreachable => vec![self.retry(), self.edit("Edit the address")],
             Cause::Full | Cause::Blocked => vec![self.retry(), self.edit("Edit the settings")],
             Cause::InDoubt => vec![self.on_record(RemedyAction::Retry), self.on_record(RemedyAction::Skip)],
-            Cause::Failed => vec![self.retry(), self.on_record(RemedyAction::Skip)],
+            Cause::Failed | Cause::NotRemoved => vec![self.retry(), self.on_record(RemedyAction::Skip)],
             Cause::Misconfigured | Cause::Refused | Cause::LoginFailed => {
                 vec![self.edit(&format!("Edit the {}", self.alert.subject.kind))]
             }

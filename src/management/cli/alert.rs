@@ -22,6 +22,7 @@ const CAUSES: &[&str] = &[
     "blocked",
     "in-doubt",
     "failed",
+    "not-removed",
     "late",
     "misconfigured",
     "infected",
@@ -168,7 +169,7 @@ impl Run for AlertCommand {
 }
 
 async fn retry(context: &Context, selection: &Selection) -> Result<(), CliError> {
-    let can_retry = |alert: &Alert| alert.cause.is_outage() || alert.cause == Cause::Failed;
+    let can_retry = |alert: &Alert| alert.cause.is_outage() || matches!(alert.cause, Cause::Failed | Cause::NotRemoved);
     let alerts = selection.resolve(context, can_retry).await?;
     if alerts.is_empty() {
         return context.print(

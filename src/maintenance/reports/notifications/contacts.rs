@@ -123,7 +123,8 @@ pub(super) fn concerns<'a>(view: &View, id: &'a str, alert: &'a Alert, origins: 
         Cause::Infected | Cause::Refused | Cause::Interrupted | Cause::TemporaryName | Cause::Uncollected => {
             owner(view, alert, &[Kind::Account, Kind::Partner])
         }
-        Cause::Misconfigured
+        Cause::NotRemoved
+        | Cause::Misconfigured
         | Cause::Unmatched
         | Cause::Incomplete
         | Cause::LoginFailed

@@ -341,6 +341,7 @@ async fn contacts_hear_of_their_own_alerts_and_of_nothing_internal() {
         (Cause::Uncollected, Account, "ann", "acme", &["it@acme.example: The file ours.csv was not collected"]),
         (Cause::TemporaryName, Transfer, "route", "bank", &[]),
         (Cause::Blocked, Transfer, "route", "bank", &[]),
+        (Cause::NotRemoved, Transfer, "route", "bank", &[]),
         (Cause::Unmatched, Transfer, "route", "acme", &[]),
         (Cause::Held, Transfer, "route", "acme", &[]),
         (Cause::Paused, Transfer, "route", "acme", &[]),

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use argosy_api::transfers::{FileState, MAX_TROUBLED_FILES, Outage, TransferTrouble, TroubledFile};
+use argosy_delivery::Stage;
 use argosy_model::catalog::tables::alerts::{AlertFile, Cause};
 use argosy_model::catalog::{Kind, ObjectKey, StoragePath};
 use argosy_model::clock::UnixMillis;
@@ -31,11 +32,16 @@ impl FileRow {
         let record = &self.record;
         let has_failed = record.attempts > 0 && record.error.is_some() && !record.has_met_outage;
 
+        let failure = match record.stage {
+            Stage::Delivered | Stage::Kept => Cause::NotRemoved,
+            Stage::Sending | Stage::Rejected => Cause::Failed,
+        };
+
         let state = self.state();
         let cause = match state {
-            FileState::Retrying if has_failed => Cause::Failed,
+            FileState::Retrying if has_failed => failure,
             FileState::Retrying if record.has_met_outage && self.file.is_in_use => Cause::Incomplete,
-            FileState::Failed => Cause::Failed,
+            FileState::Failed => failure,
             FileState::InDoubt => Cause::InDoubt,
             FileState::Held => Cause::Held,
             FileState::Active | FileState::Retrying | FileState::Skipped | FileState::Kept | FileState::Unknown => {

@@ -37,6 +37,8 @@ pub enum Cause {
     InDoubt,
     /// Attempts to deliver a file have failed.
     Failed,
+    /// Every destination has a file, but it could not be removed from its source.
+    NotRemoved,
     /// Expected files are overdue.
     Late,
     /// The configuration does not let a partner exchange files.
@@ -90,6 +92,7 @@ impl Cause {
             Self::Blocked => "Blocked transfers",
             Self::InDoubt => "Files that may not have arrived",
             Self::Failed => "Files that could not be delivered",
+            Self::NotRemoved => "Files that could not be removed from their source",
             Self::Late => "Late files",
             Self::Misconfigured => "Partners that cannot exchange files",
             Self::Infected => "Infected uploads",

@@ -457,7 +457,7 @@ impl<'a> Explainer<'a> {
             .iter()
             .any(|delivery| delivery.source.location == *location);
         let was_collected = file.downloads.iter().any(|download| download.location == *location);
-        if copy.role == LocationRole::Archived || was_taken || was_collected {
+        if copy.role == LocationRole::Archived || was_collected {
             return None;
         }
 
@@ -467,6 +467,10 @@ impl<'a> Explainer<'a> {
             since: copy.since,
             reason: None,
         };
+        if was_taken {
+            return self.by_alert(&place, &[Cause::NotRemoved], &[]);
+        }
+
         let is_here = |alert: &Alert| {
             alert
                 .files

@@ -109,6 +109,7 @@ impl Retrier {
         match alert.cause {
             cause if cause.is_outage() => self.retry_outage(alert).boxed().await,
             Cause::Failed if subject.kind == Kind::Transfer => self.retry_files(alert).boxed().await,
+            Cause::NotRemoved => self.retry_removals(alert).boxed().await,
             Cause::InDoubt => Err(refuse(
                 "a file that is in doubt must be named, because the recipient may already have it",
                 "ask the recipient, then run `argosy file retry` or `argosy file skip`",
@@ -208,6 +209,30 @@ impl Retrier {
             let hint = format!("see `argosy transfer status {name}`");
             return Err(refuse("none of its files has used up its attempts", &hint));
         }
+        Ok(())
+    }
+
+    /// Retries what follows the delivery of the files of `alert`. It must not send a file that has failed.
+    async fn retry_removals(&self, alert: &Alert) -> Result<(), Problem> {
+        let name = &alert.subject.name;
+        let recorded = self.failed_paths(name).await?;
+
+        // An alert names only its latest files. The others are known only if the transfer has no further ones.
+        let mut all = self.reader.cluster.alerts().map(|(_, other)| other);
+        let has_undelivered = all.any(|other| other.cause == Cause::Failed && other.subject == alert.subject);
+        let is_alone =
+            !has_undelivered && recorded.len() as u64 <= alert.count && self.other_partners(alert).is_empty();
+
+        let mut paths = Vec::from_iter(recorded);
+        if !is_alone {
+            paths.retain(|path| alert.files.iter().any(|file| file.location.path == *path));
+        }
+        if paths.is_empty() {
+            let hint = format!("see `argosy transfer status {name}`");
+            return Err(refuse("none of its files has used up its attempts", &hint));
+        }
+
+        self.retry_paths(name, paths).await?;
         Ok(())
     }
 

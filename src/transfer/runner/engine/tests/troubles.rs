@@ -151,6 +151,30 @@ async fn failed_file_keeps_its_time_in_every_run_until_it_is_deleted() {
 }
 
 #[tokio::test]
+async fn delivered_file_that_cannot_be_removed_has_not_failed() {
+    let share = Server::default();
+    share.create("in/a", "1");
+    share.disk().denies_deletion = true;
+    let fields = json!({
+        "source": {"storage": "share", "path": "/in", "stable_for": "0"},
+        "after": "delete",
+        "retry": {"max_attempts": 1},
+        "trigger": {"manual": true},
+    });
+    let mut fixture = Fixture::with_servers(fields, &[("share", &share, json!({}))], Clock::system());
+    let (run, _work) = fixture.start();
+    run_once(&run).await;
+
+    let trouble = await_trouble(&run, |trouble| !trouble.files.is_empty()).await;
+    assert_eq!(trouble.files[0].cause, Cause::NotRemoved);
+
+    share.disk().denies_deletion = false;
+    change(&run, FileAction::Retry, "/in/a").await;
+    eventually("the removal", || fixture.count("transfer-completed") == 1).await;
+    assert_eq!(fixture.count("transfer-delivered"), 1);
+}
+
+#[tokio::test]
 async fn file_is_stranded_unless_that_is_deliberate_or_harmless() {
     let orders = json!({"include": ["PO-*"], "exclude": ["*.log"]});
     let marked = json!({"include": ["PO-*"], "marker": "{name}.done"});
