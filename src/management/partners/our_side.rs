@@ -7,8 +7,11 @@ use argosy_api::partners::Check;
 use argosy_api::partners::CheckResult::{Failed, Passed, Warning};
 use argosy_model::access::{Access, Decision};
 use argosy_model::catalog::folders::{FolderUse, Role};
-use argosy_model::catalog::{Kind, Object, ObjectKey, Operation, Partner, StoragePath, TransferMode, View};
+use argosy_model::catalog::{
+    Kind, Object, ObjectKey, Operation, Partner, Storage, StorageBackend, StoragePath, TransferMode, View,
+};
 use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use argosy_util::error::Message;
 
 use crate::folders::ANY_NAME;
@@ -104,6 +107,29 @@ pub fn folders(view: &View, partner: &Object<Partner>) -> Vec<OurFolder> {
 pub fn account_at<'a>(folders: &'a [OurFolder], location: &StoragePath, operation: Operation) -> Option<&'a Name> {
     let mut matching = folders.iter().filter(|folder| folder.operation == operation);
     Some(&matching.find(|folder| location.is_within(&folder.location))?.account)
+}
+
+/// Returns the folder `path` of `storage` as Windows names it, if that is a share.
+pub(crate) fn unc_path(storage: &Storage, path: &VirtualPath) -> Option<String> {
+    let StorageBackend::Smb(smb) = &storage.backend else {
+        return None;
+    };
+
+    let path = format!("{}/{}/{}{path}", smb.host, smb.share, smb.remote.root);
+    let names = Vec::from_iter(path.split('/').filter(|name| !name.is_empty()));
+    Some(format!(r"\\{}", names.join(r"\")))
+}
+
+/// Returns the address of `folder` if it is on a server or share of ours.
+pub(crate) fn server_address(view: &View, folder: &StoragePath) -> Option<String> {
+    let storage = &view.storages.get(&folder.storage)?.spec;
+    if !storage.is_remote() || storage.partner.is_some() {
+        return None;
+    }
+
+    let root = storage.location().to_string();
+    let url = || format!("{}{}", root.trim_end_matches('/'), folder.path);
+    Some(unc_path(storage, &folder.path).unwrap_or_else(url))
 }
 
 /// Checks that each account of `our_accounts` can use its folders.

@@ -8,11 +8,12 @@ use argosy_crypto::certificates::pem;
 use argosy_crypto::keys::line_fingerprint;
 use argosy_model::catalog::{
     Account, As2Receipt, As2Settings, CronSchedule, ExpectedFile, GrantScope, Kind, Object, Operations, Partner,
-    Rotatable, ServiceKind, Step, Storage, Transfer, View, inherit,
+    Rotatable, ServiceKind, Step, Storage, StorageBackend, Transfer, View, inherit,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::endpoints;
 use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use argosy_util::text::capitalize;
 use serde_json::{Value, json};
 
@@ -303,6 +304,15 @@ impl Writer<'_> {
         owner.is_some_and(|owner| owner.name == self.partner.name)
     }
 
+    /// Names a folder on the partner's server. On other types of server, it is below the address on the sheet.
+    fn their_folder(&self, storage: &Name, path: &VirtualPath) -> String {
+        match self.view.storages.get(storage).map(|storage| &storage.spec.backend) {
+            Some(StorageBackend::Sftp(sftp)) => folder_below(&sftp.remote.root, &path.to_string()),
+            Some(StorageBackend::Ftp(ftp)) => folder_below(&ftp.remote.root, &path.to_string()),
+            _ => path.to_string(),
+        }
+    }
+
     fn add_transfer(&mut self, transfer: &Transfer, files: &mut SheetSection) {
         let view = self.view;
         let times = match &transfer.trigger.cron {
@@ -311,16 +321,16 @@ impl Writer<'_> {
         };
 
         if self.is_their_storage(transfer.source.storage.name()) {
-            files.add("We fetch from", &format!("{}{times}", transfer.source.path));
+            let folder = self.their_folder(transfer.source.storage.name(), &transfer.source.path);
+            files.add("We fetch from", &format!("{folder}{times}"));
         }
 
         for destination in &transfer.destinations {
-            if destination
-                .storage
-                .as_deref()
-                .is_some_and(|storage| self.is_their_storage(storage))
+            if let Some(storage) = destination.storage.as_deref()
+                && self.is_their_storage(storage)
             {
-                files.add("We deliver to", &format!("{}{times}", destination.path));
+                let folder = self.their_folder(storage, &destination.path);
+                files.add("We deliver to", &format!("{folder}{times}"));
             }
         }
 
@@ -399,4 +409,31 @@ fn protection(is_signed: bool, is_encrypted: bool) -> &'static str {
 
 fn date(time: UnixMillis) -> String {
     time.to_timestamp().strftime("%F").to_string()
+}
+
+/// Names the folder `path` of a storage whose `root` is absolute, or else relative to the login folder.
+fn folder_below(root: &str, path: &str) -> String {
+    let names = root.split('/').chain(path.split('/'));
+    let folder = Vec::from_iter(names.filter(|name| !name.is_empty())).join("/");
+
+    if root.starts_with('/') {
+        format!("/{folder}")
+    } else if folder.is_empty() {
+        "The login folder".to_owned()
+    } else {
+        format!("{folder} (below the login folder)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folder_is_absolute_only_if_the_root_is() {
+        assert_eq!(folder_below("", "/in"), "in (below the login folder)");
+        assert_eq!(folder_below("", "/"), "The login folder");
+        assert_eq!(folder_below("/", "/in"), "/in");
+        assert_eq!(folder_below("/data", "/in"), "/data/in");
+    }
 }

@@ -137,7 +137,7 @@ fn file_routes(facts: &Facts, partner: &Object<Partner>, scope: &Scope) -> Vec<F
         routes.extend(view.transfers.get(name).map(|transfer| FileRoute {
             object: ObjectKey::new(Kind::Transfer, name).into(),
             shared: !scope.owns(Kind::Transfer, name),
-            paths: paths(&transfer.spec, destinations, &ours),
+            paths: paths(view, &transfer.spec, destinations, &ours),
             folders: route_folders(&transfer.spec, destinations),
             state: facts.transfers.get(name).copied(),
         }));
@@ -169,7 +169,12 @@ fn route_folders(transfer: &Transfer, destinations: &[TransferDestination]) -> B
     folders
 }
 
-fn paths(transfer: &Transfer, destinations: &[TransferDestination], ours: &[OurFolder]) -> Vec<Vec<String>> {
+fn paths(
+    view: &View,
+    transfer: &Transfer,
+    destinations: &[TransferDestination],
+    ours: &[OurFolder],
+) -> Vec<Vec<String>> {
     let source = StoragePath::new(&transfer.source.storage, &transfer.source.path);
     if destinations.is_empty() {
         return vec![vec![source.to_string(), "removal of old files".to_owned()]];
@@ -178,6 +183,7 @@ fn paths(transfer: &Transfer, destinations: &[TransferDestination], ours: &[OurF
     let path = |destination: &TransferDestination| {
         let uploader = our_side::account_at(ours, &source, Operation::Write);
         let mut path = Vec::from_iter(uploader.map(|account| format!("upload by {account}")));
+        path.extend(our_side::server_address(view, &source).map(|address| format!("put into {address}")));
         path.push(source.to_string());
 
         path.extend(transfer.batch.zip.as_ref().map(|_| "zip".to_owned()));
@@ -188,6 +194,7 @@ fn paths(transfer: &Transfer, destinations: &[TransferDestination], ours: &[OurF
         let target = StoragePath::new(&destination.storage_name(), &destination.path);
         let collector = our_side::account_at(ours, &target, Operation::Read);
         path.extend(collector.map(|account| format!("download by {account}")));
+        path.extend(our_side::server_address(view, &target).map(|address| format!("collect from {address}")));
         path
     };
     destinations.iter().map(path).collect()

@@ -78,7 +78,11 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>, lo
                     outcome.login_refused = true;
                     outcome.refused_public_key = storage.spec.sftp().and_then(|sftp| sftp.public_key.clone());
                 }
-                let message = error.explain();
+                let message = match error {
+                    // Whoever tests the settings need not be told that the error is about them.
+                    TestError::Connect(RemoteError::Settings(message)) => message,
+                    error => error.explain(),
+                };
                 outcome.report.error = Some(message.detail);
                 outcome.report.hint = message.hint;
             }

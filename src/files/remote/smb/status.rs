@@ -61,7 +61,7 @@ pub(super) fn ends_session(status: NtStatus) -> bool {
 
 /// Converts the failure of a login.
 pub(super) fn login_error(error: Error) -> RemoteError {
-    let hint = "a domain user is `DOMAIN\\user` or `user@domain`";
+    let hint = "a domain user is `DOMAIN\\user`";
     let status = match error {
         Error::Protocol { status, .. } => status,
         Error::GuestSessionRefused { .. } => {

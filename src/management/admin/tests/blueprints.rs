@@ -265,4 +265,18 @@ fn new_share_of_ours_belongs_to_the_tenant_and_not_to_the_partner() {
     let fields = ["host", "share", "root", "tenant", "partner"].map(|field| &share[field]);
     assert_eq!(json!(fields), json!(["files01", "Group Finance", "ap", "unit", null]));
     crate::dto::check_input(Kind::Storage, share).unwrap();
+
+    for (folder, field) in [
+        (r"\\files01\finance\pay", Some("send_from")),
+        ("//files01/finance", Some("send_from")),
+        (r"F:\pay", Some("send_from")),
+        (r"\pay\out", None),
+    ] {
+        let mut answers = answers.clone();
+        answers["send_from"] = json!(folder);
+        let found = derived("unit.a", &answers)
+            .err()
+            .and_then(|problem| problem.members.field);
+        assert_eq!(found.as_deref(), field, "{folder}");
+    }
 }

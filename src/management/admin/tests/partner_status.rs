@@ -91,6 +91,21 @@ async fn routes_have_only_the_partners_part_of_shared_transfers() {
 }
 
 #[tokio::test]
+async fn route_says_where_to_put_files_on_our_share() {
+    let node = TestNode::new();
+    populate(&node).await;
+    let share = json!({ "type": "smb", "host": "files01", "share": "finance", "username": "us", "password": "p" });
+    node.put("storages/share", share).await;
+    let transfer = json!({ "partner": "acme", "source": { "storage": "share", "path": "/pay/out" },
+        "destinations": [{ "storage": "acme", "path": "/in" }] });
+    node.put("transfers/pay", transfer).await;
+
+    let status = get(&node, "partners/acme/status").await;
+    let expected = json!([[r"put into \\files01\finance\pay\out", "share:/pay/out", "acme:/in"]]);
+    assert_eq!(status["routes"][1]["paths"], expected);
+}
+
+#[tokio::test]
 async fn test_connects_and_writes_only_where_it_may() {
     const PATH: &str = "/api/v1/partners/acme/test";
     let mut node = TestNode::new();

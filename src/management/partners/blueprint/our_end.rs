@@ -10,8 +10,7 @@ use argosy_api::{Problem, field};
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
 use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::{
-    Account, Grant, GrantScope, Kind, Mount, ObjectKey, Operation, Operations, Partner, Pattern, StorageBackend,
-    StoragePath,
+    Account, Grant, GrantScope, Kind, Mount, ObjectKey, Operation, Operations, Partner, Pattern, StoragePath,
 };
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -19,7 +18,7 @@ use argosy_util::error::Message;
 use serde_json::json;
 
 use super::{Builder, Draft, NewObject, below, given, grant, parse_path, server};
-use crate::our_side::OurFolder;
+use crate::our_side::{OurFolder, unc_path};
 
 /// Where our side finds and puts the files.
 pub(super) struct OurEnd {
@@ -62,6 +61,22 @@ fn grant_matching(glob: &str, allowed: &[Operation]) -> Result<Grant, Problem> {
         allow: allowed.iter().copied().collect(),
         deny: Operations::NONE,
     })
+}
+
+/// Parses a folder on a server of ours, which may have backslashes. A full Windows path would be nested in the share.
+fn parse_server_folder(answer: &str, text: &str) -> Result<VirtualPath, Problem> {
+    let path = text.replace('\\', "/");
+
+    let has_drive = matches!(path.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic());
+    if has_drive || path.starts_with("//") {
+        let reason = Message::hinted(
+            "must not start with a server or a drive",
+            r"give a folder in the share or on the server, such as payments\out",
+        );
+        return Err(Problem::invalid(answer, reason));
+    }
+
+    parse_path(answer, Some(&path))
 }
 
 impl Builder<'_> {
@@ -108,13 +123,11 @@ impl Builder<'_> {
             _ => None,
         });
         let storage = added.or(self.view.storages.get(&folder.storage).map(|storage| &storage.spec));
-        let Some(StorageBackend::Smb(smb)) = storage.map(|storage| &storage.backend) else {
-            return folder.to_string();
-        };
 
-        let path = format!("{}/{}/{}{}", smb.host, smb.share, smb.remote.root, folder.path);
-        let names = Vec::from_iter(path.split('/').filter(|name| !name.is_empty()));
-        format!(r"{folder} (\\{})", names.join(r"\"))
+        match storage.and_then(|storage| unc_path(storage, &folder.path)) {
+            Some(path) => format!("{folder} ({path})"),
+            None => folder.to_string(),
+        }
     }
 
     /// Adds an object that other partners can use too, and that stays when this one is deleted.
@@ -281,10 +294,7 @@ impl Builder<'_> {
 
         let parent = below(&StoragePath::new(name, &VirtualPath::root()), &self.stem)?;
         let folder = |answer: &str, text: Option<&str>, default: &str| match text {
-            Some(text) => Ok(StoragePath::new(
-                name,
-                &parse_path(answer, Some(&text.replace('\\', "/")))?,
-            )),
+            Some(text) => Ok(StoragePath::new(name, &parse_server_folder(answer, text)?)),
             None => below(&parent, default),
         };
 

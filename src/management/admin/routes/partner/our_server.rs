@@ -54,15 +54,15 @@ pub(super) async fn examine(
         }
         if test.login_refused {
             let reason = Message::hinted(
-                "was refused",
-                r"check it and the user name; a domain user is DOMAIN\USER",
+                "does not let us log in",
+                r"check the password and the user name; a domain user is DOMAIN\user",
             );
             return Err(Problem::invalid("our_password", reason));
         }
         if let Some(failure) = test.report.failure() {
             return Err(Problem::invalid(
                 "our_server_url",
-                Message::caused("does not work", &failure),
+                Message::caused("cannot be used", &failure),
             ));
         }
     }
