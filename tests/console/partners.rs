@@ -208,7 +208,6 @@ fn one_wizard_sets_up_both_ends_of_a_route() {
         "We connect to them",
         "We send files",
         "A server or share of ours",
-        "It is new",
         "Encrypt with OpenPGP",
     ];
     let fields: [(&str, &str); 8] = [
@@ -232,7 +231,7 @@ fn one_wizard_sets_up_both_ends_of_a_route() {
         ("Our account", "erp"),
         ("Its SSH public key", &key),
     ];
-    pages.onboard("acme", &["It is new"], &fields, "/acme/inbox");
+    pages.onboard("acme", &[], &fields, "/acme/inbox");
 
     upload(&cluster, "acme", "inbox/order.csv", "order");
     assert_eq!(collect(&cluster, "erp", "acme/inbox/order.csv"), "order");
@@ -247,6 +246,7 @@ fn one_wizard_sets_up_both_ends_of_a_route() {
         "pay 12"
     );
 
+    assert!(pages.show("bank").contains(r"\bank\outbox"));
     let tested = pages.test("bank");
     assert!(tested.contains("finance:/bank/outbox exists"), "{tested}");
     assert!(!payment.exists());

@@ -173,6 +173,12 @@ document.addEventListener("argosy:updated", () => {
   invalid?.querySelector("[aria-invalid]")?.focus();
 });
 
+// The server's objection may no longer hold, and the browser would not submit the form with it. Enter also causes a click.
+on("click", "button", ({ type, form }) => {
+  if (type !== "submit" || !form) return;
+  for (const control of form.elements) control.setCustomValidity("");
+});
+
 // The form's own first button would start the review again.
 on("keydown", ".review dialog input", (input, event) => {
   if (event.key !== "Enter") return;

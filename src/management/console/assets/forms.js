@@ -22,7 +22,11 @@ const chosenByUser = new WeakSet();
 on("change", "form", (form, { target }) => {
   chosenByUser.add(target);
   const [name, value] = target.dataset.proposes?.split(" ") ?? [];
-  if (name && !chosenByUser.has(form.elements[name])) form.elements[name].value = value;
+  const field = name && form.elements[name];
+  if (field && !chosenByUser.has(field)) {
+    if (field.type === "checkbox") field.checked = value === "on";
+    else field.value = value;
+  }
   showRelevant();
 });
 

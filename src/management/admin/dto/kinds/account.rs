@@ -29,6 +29,9 @@ impl Extension for Account {
         ("email", FilterType::Text, |account, part| {
             account.email.as_ref().is_some_and(|email| contains(email, part))
         }),
+        ("has_partner", FilterType::Bool, |account, wanted| {
+            account.partner.is_some() == (wanted == "true")
+        }),
     ];
 
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {

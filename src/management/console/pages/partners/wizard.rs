@@ -6,7 +6,7 @@ use argosy_api::field;
 use argosy_api::kinds::certificate::Output;
 use argosy_api::onboarding::{Answers, Direction, LoginMethod, OnboardPartner, Onboarded, Via};
 use argosy_api::options::DryRun;
-use argosy_model::catalog::{ANY, PgpKey, SharedObjects, Tenant};
+use argosy_model::catalog::{ANY, PgpKey, SharedObjects, Storage, Tenant};
 use argosy_model::ids::Name;
 use argosy_model::x509::parse_fingerprint;
 
@@ -14,6 +14,7 @@ use super::connection::{Handover, settings};
 use super::sheet;
 use crate::api::write_options;
 use crate::html::ValueExt;
+use crate::objects::list;
 use crate::prelude::*;
 use crate::review::{self, Review};
 
@@ -51,6 +52,9 @@ struct WizardPage<'a> {
     storages: Vec<String>,
     /// Whether a program can use the first of those directly, so that a folder will do as our side.
     has_plain_folders: bool,
+    /// Whether there may be an account, and a server, to choose as our side.
+    has_our_account: bool,
+    has_our_server: bool,
     gateways: Vec<String>,
     /// The names of our certificates that are fit for AS2.
     certificates: Vec<String>,
@@ -102,6 +106,22 @@ async fn gateways(ctx: &Context) -> Result<Vec<String>> {
     Ok(shared)
 }
 
+/// Returns whether an account may exist that belongs to no partner. One request examines a limited number.
+async fn has_our_account(ctx: &Context) -> Result<bool> {
+    let mut accounts = list(Kind::Account, first(1));
+    accounts.filters.insert("has_partner".to_owned(), "false".to_owned());
+
+    let page = ctx.call(accounts).await?;
+    Ok(!page.objects.is_empty() || page.next.is_some())
+}
+
+/// Returns whether a server may exist that belongs to no partner.
+async fn has_our_server(ctx: &Context) -> Result<bool> {
+    let storages = Typed::<Storage>::all(ctx.objects(Kind::Storage, MAX_OBJECTS).await?)?;
+    let is_ours = |storage: &Typed<Storage>| storage.spec.is_remote() && storage.spec.partner.is_none();
+    Ok(storages.len() == MAX_OBJECTS || storages.iter().any(is_ours))
+}
+
 fn is_fit_for_as2(spec: &Value) -> bool {
     spec.text(field!(Output, algorithm)).starts_with("rsa") && spec[field!(Output, renews_at)].is_null()
 }
@@ -116,6 +136,8 @@ async fn form(ctx: Context) -> Result {
     let certificates = names(&ctx, Kind::Certificate, is_fit_for_as2).await?;
     let pgp_keys = names(&ctx, Kind::PgpKey, |spec| spec["private_key_set"] == true).await?;
     let settings = settings(&ctx).await?;
+    let has_our_account = has_our_account(&ctx).await?;
+    let has_our_server = has_our_server(&ctx).await?;
     render(&WizardPage {
         ctx: &ctx,
         existing,
@@ -123,6 +145,8 @@ async fn form(ctx: Context) -> Result {
         has_plain_folders: storages
             .first()
             .is_some_and(|storage| storage.spec.posix().is_some() && !storage.spec.encryption.enabled),
+        has_our_account,
+        has_our_server,
         gateways,
         certificates,
         pgp_keys,

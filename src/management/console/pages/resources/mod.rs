@@ -110,10 +110,13 @@ async fn key_summary(ctx: Context) -> Result {
     Ok(axum::response::Html(html).into_response())
 }
 
-/// Suggests names for a picker. The query has one field, under the name of the picker.
+/// Suggests names for a picker. The last field of the query is the picker's text, and any others are filters of the list.
 async fn options(ctx: Context, Path(plural): Path<String>) -> Result {
-    let text = ctx.query.0.first().map_or("", |(_, text)| text);
-    let list = objects::list(parse_kind(&plural)?, first(MAX_OPTIONS));
+    let mut fields = ctx.query.0.clone();
+    let (_, text) = fields.pop().unwrap_or_default();
+
+    let mut list = objects::list(parse_kind(&plural)?, first(MAX_OPTIONS));
+    list.filters.extend(fields);
     let objects = ctx.search(list, text.trim(), MAX_SEARCH_REQUESTS).await?.objects;
     render(&Options { objects })
 }
