@@ -84,5 +84,6 @@ fn account_sees_only_its_own_files() {
         if text.contains("own.csv") { Ok(text) } else { Err(text) }
     });
     assert!(!text.contains("foreign"), "{text}");
+    assert!(!text.contains("Received"), "{text}");
     assert_eq!(fixture.browser.accessibility_violations(), [""; 0]);
 }

@@ -19,6 +19,7 @@ pub(super) struct Overview {
     pub(super) outboxes: Vec<Outbox>,
     /// The latest uploads, wherever they are now.
     pub(super) uploads: Vec<TrackedFile>,
+    is_partner: bool,
 }
 
 /// A folder from which the account only downloads.
@@ -69,7 +70,16 @@ impl Overview {
         let mut uploads = sent.ok().flatten().unwrap_or_default().files;
         uploads.truncate(MAX_OVERVIEW_ROWS);
 
-        Self { outboxes, uploads }
+        Self {
+            outboxes,
+            uploads,
+            is_partner,
+        }
+    }
+
+    /// Returns the state of one of the uploads.
+    pub(super) fn status(&self, file: &TrackedFile) -> &'static str {
+        super::sent::status(file, self.is_partner)
     }
 }
 

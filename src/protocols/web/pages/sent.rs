@@ -25,11 +25,18 @@ pub(super) const PATH: &str = "/account/sent";
 struct SentPage<'a> {
     layout: Layout<'a>,
     account: &'a str,
+    is_partner: bool,
     shares: Vec<ShareSummary>,
     /// `None` if they cannot be listed at the moment.
     uploads: Option<TrackedFiles>,
     revoked: bool,
     error: String,
+}
+
+impl SentPage<'_> {
+    fn status(&self, file: &TrackedFile) -> &'static str {
+        status(file, self.is_partner)
+    }
 }
 
 fn parse_time(text: &str) -> UnixMillis {
@@ -42,7 +49,8 @@ fn title(share: &ShareSummary) -> &str {
 }
 
 /// Returns the state of a file in the terms of its sender.
-pub(super) fn status(file: &TrackedFile) -> &'static str {
+pub(super) fn status(file: &TrackedFile, is_partner: bool) -> &'static str {
+    let is_on_route = is_partner || !file.partners.is_empty() || !file.deliveries.is_empty();
     let is_collected = file
         .downloads
         .iter()
@@ -51,11 +59,13 @@ pub(super) fn status(file: &TrackedFile) -> &'static str {
         TrackingState::Rejected => "Rejected",
         TrackingState::Collected if is_collected => "Received and collected",
         _ if file.delivered_at().is_some() => "Received and delivered",
+        TrackingState::Waiting if is_partner => "Received, being processed",
         TrackingState::Waiting => "Received, not delivered yet",
         TrackingState::Failed | TrackingState::InDoubt | TrackingState::Skipped => "Received, but not delivered",
         _ if is_collected => "Received and collected",
         _ if file.copies.is_empty() => "Deleted or replaced",
-        _ => "Received",
+        _ if is_on_route => "Received",
+        _ => "Uploaded",
     }
 }
 
@@ -93,9 +103,13 @@ pub(super) async fn handle(connection: &Connection, head: &Parts, body: &mut Inc
         None => files::shares::list(connection, session).unwrap_or_default(),
     };
 
+    let account = session.effective_account(&(connection.service.node.views)());
+    let is_partner = account.is_ok_and(|account| account.spec.partner.is_some());
+
     let page = SentPage {
         layout: Layout::new(connection, Some(session.account())),
         account: session.account().as_str(),
+        is_partner,
         shares,
         uploads,
         revoked: head.uri.query() == Some("revoked"),
