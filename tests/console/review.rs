@@ -203,7 +203,7 @@ fn review_shows_findings() {
 
     console.open("/console/partners/new");
     console.fill("Name", "cole");
-    console.click_text("Our folders");
+    console.click_text("The partner’s folder");
     console.fill("Folder on the storage", "/partners");
     console.click_text("Generated password");
     console.click_text("Review");

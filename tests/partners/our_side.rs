@@ -59,11 +59,11 @@ fn one_account_of_ours_serves_each_partner_until_it_is_deleted() {
 
     let dead_end = "no account or transfer of ours uses";
     assert!(create("lone").assert_ok().combined().contains(dead_end));
-    let created = create(&format!("acme --our-account erp --our-key-file {key} --quota-size 8"));
+    let created = create(&format!("acme --our-account erp --our-key-file {key}"));
     assert!(!created.assert_ok().combined().contains(dead_end));
-    create("bolt --our-account erp --direction out").assert_ok();
+    // Its invoice fits into the quota only once.
+    create("bolt --our-account erp --direction out --quota-size 8").assert_ok();
 
-    // The order fits into the quota only once.
     upload(&cluster, "acme", "inbox/order.csv", "order");
     upload(&cluster, "erp", "bolt/outbox/invoice.csv", "invoice");
     assert_eq!(collect(&cluster, "erp", "acme/inbox/order.csv"), "order");
@@ -72,7 +72,7 @@ fn one_account_of_ours_serves_each_partner_until_it_is_deleted() {
     // No grant lets it break a route.
     run("account grant add erp --path / --allow all --wait").assert_ok();
     run(&format!(
-        "account create colleague --key-file {key} --home-folder /erp --allow-nested-homes true --wait"
+        "account create colleague --key-file {key} --home-storage bucket --home-folder /erp --allow-nested-homes true --wait"
     ))
     .assert_ok();
     let erp = login(&cluster, "erp");
@@ -94,7 +94,6 @@ fn one_account_of_ours_serves_each_partner_until_it_is_deleted() {
     run("partner test acme").assert_ok();
     run("account delete erp --yes").assert_failed();
 
-    run("partner set acme --quota-size none").assert_ok();
     run(&format!("file upload {key} bucket:/erp/acme/inbox/")).assert_ok();
     let review = run("partner delete acme --dry-run").assert_ok().combined();
     assert!(review.contains("bucket:/erp/acme/inbox still has files"), "{review}");

@@ -204,15 +204,15 @@ fn link_to_a_folder_ends_when_that_changes_partner() {
 
     for change in [create, delete(Kind::Partner, "acme")] {
         for (id, path) in [("inside", "/erp/acme/inbox"), ("beside", "/other/acme")] {
-            let mut link = share(id, i64::MAX);
+            let mut link = share(id, 1 << 40);
             link.location.path = VirtualPath::parse(path.as_bytes()).unwrap();
             fixture.apply_as_root(only(OperationalOp::Share(ShareOp::Create(Box::new(link)))));
         }
         assert_eq!(fixture.catalog.view.operational.shares.all().len(), 2);
+        fixture.check_restored();
 
         assert_eq!(fixture.apply_as_root(change), Outcome::Applied);
         let remaining = Vec::from_iter(fixture.catalog.view.operational.shares.all().keys().cloned());
         assert_eq!(remaining, [name("beside")]);
     }
-    fixture.check_restored();
 }
