@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_model::access::{Access, Decision, may_move_folder};
-use argosy_model::catalog::{Mount, ObjectId, Operation, Storage, StoragePath, View};
+use argosy_model::catalog::{Mount, ObjectId, Operation, Storage, View};
 use argosy_model::identity::{ExternalIdentity, effective_account};
 use argosy_model::path::{VirtualPath, windows};
 use argosy_session::{CloseReason, Session};
@@ -52,19 +52,30 @@ pub(super) struct OpContext {
 /// The path at which an upload was opened, and the partner that owned it then.
 #[derive(Clone)]
 struct UploadStart {
-    location: StoragePath,
+    mounted: MountedPath,
     owner: Option<ObjectId>,
 }
 
 impl UploadStart {
-    fn new(view: &View, location: StoragePath) -> Self {
-        let owner = view.folder_owner(&location).map(|partner| partner.id);
-        Self { location, owner }
+    fn new(view: &View, mounted: &MountedPath) -> Self {
+        Self {
+            mounted: mounted.clone(),
+            owner: Self::owner_in(view, mounted),
+        }
+    }
+
+    fn owner_in(view: &View, mounted: &MountedPath) -> Option<ObjectId> {
+        if view.partners.is_empty() {
+            return None;
+        }
+
+        let location = super::quota::storage_path(&mounted.clone().into());
+        view.folder_owner(&location).map(|partner| partner.id)
     }
 
     /// Keeps a file for a deleted partner from reaching the next one of its name.
     fn check_owner(&self, view: &View) -> Result<(), VfsError> {
-        if view.folder_owner(&self.location).map(|partner| partner.id) == self.owner {
+        if Self::owner_in(view, &self.mounted) == self.owner {
             return Ok(());
         }
 
@@ -349,8 +360,7 @@ impl OpContext {
 
         let mut context = self.clone();
         if operation == Operation::Write {
-            let location = super::quota::storage_path(&mounted.clone().into());
-            context.upload_start = Some(UploadStart::new(&(self.inner.view)(), location));
+            context.upload_start = Some(UploadStart::new(&(self.inner.view)(), &mounted));
         }
 
         let (backend, request) = context.request(mounted);

@@ -6,12 +6,14 @@ use crate::catalog::{Mount, Operation, StoragePath};
 use crate::path::VirtualPath;
 
 impl Access {
+    /// Returns `false` for the account of a partner, and if there are no partners.
+    fn may_reach_served_folders(&self) -> bool {
+        self.account.spec.partner.is_none() && !self.view.partners.is_empty()
+    }
+
     /// Returns whether a folder in one of `relations` to `location` is a partner's folder in one of its `our_accounts`.
     fn is_served(&self, location: &StoragePath, relations: &[Relation]) -> bool {
         let view = &self.view;
-        if self.account.spec.partner.is_some() || view.partners.is_empty() {
-            return false;
-        }
 
         let is_in_our_account = |owner: FolderUser| {
             let Some(partner) = view.partners.get(&owner.key.name) else {
@@ -31,14 +33,14 @@ impl Access {
     /// Returns whether `folder` is or contains the folder of a partner in an account of ours.
     pub fn has_partner_folders_in(&self, folder: &VirtualPath) -> bool {
         let location = self.mount_of(folder).and_then(|mount| mount.locate(folder));
-        location.is_some_and(|location| self.is_served(&location, Relation::WITHIN))
+        self.may_reach_served_folders() && location.is_some_and(|location| self.is_served(&location, Relation::WITHIN))
     }
 
     /// Returns whether `operation` would change the layout of such a folder, or store something that no transfer takes.
     pub(super) fn breaks_route(&self, mount: &Mount, operation: Operation, path: &VirtualPath) -> bool {
         use Operation::{MakeFolder, RemoveFolder, Rename, Write};
 
-        if !matches!(operation, Write | MakeFolder | Rename | RemoveFolder) || self.account.spec.partner.is_some() {
+        if !matches!(operation, Write | MakeFolder | Rename | RemoveFolder) || !self.may_reach_served_folders() {
             return false;
         }
         let Some(location) = mount.locate(path) else {
