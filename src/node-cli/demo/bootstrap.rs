@@ -133,6 +133,20 @@ impl Demo {
             .map_err(|error| DemoError::Io(format!("failed to remove {}", cluster_dir.display()), error))
     }
 
+    /// Generates the SSH key, unless an interrupted attempt has. The bank's server is a node, which could refuse a new key
+    /// that another node already uses.
+    fn create_key(&self) -> Result<(), DemoError> {
+        let public = std::fs::read_to_string(self.dir.join("demo-key.pub"));
+        if public.is_ok_and(|line| line.ends_with('\n')) && self.dir.join("demo-key").exists() {
+            return Ok(());
+        }
+
+        let KeyPair { public, private, .. } =
+            generate_host_key(HostKeyAlgorithm::Ed25519).map_err(|error| DemoError::Key(error.into()))?;
+        self.write_private_file("demo-key", &private)?;
+        self.write_private_file("demo-key.pub", &format!("{public} demo-key\n"))
+    }
+
     /// Creates the sample files and applies [`OBJECTS`], unless that has been done. The password file is written last,
     /// so an interrupted attempt is repeated in full.
     pub(super) fn create_objects(&self) -> Result<(), DemoError> {
@@ -159,10 +173,14 @@ impl Demo {
             sys::create_private_dir(path.parent().unwrap_or(&home))?;
             sys::write_file(&path, content, 0o644)?;
         }
-        let KeyPair { public, private, .. } =
-            generate_host_key(HostKeyAlgorithm::Ed25519).map_err(|error| DemoError::Key(error.into()))?;
-        self.write_private_file("demo-key", &private)?;
-        self.write_private_file("demo-key.pub", &format!("{public} demo-key\n"))?;
+
+        self.create_key()?;
+        let read = |name: &str| {
+            let content = std::fs::read_to_string(self.dir.join(name));
+            content.map_err(|error| DemoError::Io(format!("read {name}"), error))
+        };
+        let public = read("demo-key.pub")?;
+        let private = zeroize::Zeroizing::new(read("demo-key")?);
         let password = sys::generate_password()?;
 
         let host_keys = self.objects(1, Kind::HostKey)?;
@@ -176,7 +194,7 @@ impl Demo {
         // JSON strings are valid in YAML.
         variables.extend([
             ("files", json!(self.dir.join("files").to_string_lossy()).to_string()),
-            ("public-key", json!(format!("{public} demo-key")).to_string()),
+            ("public-key", json!(public.trim_end()).to_string()),
             ("password", json!(*password).to_string()),
             ("host-keys", json!(key_names).to_string()),
             ("fingerprints", json!(fingerprints).to_string()),
