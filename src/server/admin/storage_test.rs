@@ -79,7 +79,7 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>, lo
                     outcome.refused_public_key = storage.spec.sftp().and_then(|sftp| sftp.public_key.clone());
                 }
                 let message = match error {
-                    // Whoever tests the settings need not be told that the error is about them.
+                    // A test report is about the settings, so it omits the prefix that says so.
                     TestError::Connect(RemoteError::Settings(message)) => message,
                     error => error.explain(),
                 };
