@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_model::access::{Access, Decision, may_move_folder};
-use argosy_model::catalog::{Mount, ObjectId, Operation, Storage, View};
+use argosy_model::catalog::{Mount, Operation, Storage, View};
 use argosy_model::identity::{ExternalIdentity, effective_account};
 use argosy_model::path::{VirtualPath, windows};
 use argosy_session::{CloseReason, Session};
@@ -17,6 +17,7 @@ use argosy_util::error::Message;
 use parking_lot::Mutex;
 
 use super::upload::allowance::Allowance;
+use super::upload::owner::UploadStart;
 use super::upload::partial::PartialView;
 use super::{FileType, Inner, VfsError};
 
@@ -43,45 +44,10 @@ pub(super) struct OpContext {
     pub(super) peer: SocketAddr,
     /// ID of the calling client within its session, if known.
     client: Option<u64>,
-    /// Where the upload that this context authorizes was opened.
-    upload_start: Option<UploadStart>,
+    /// How the upload that this context authorizes began.
+    pub(super) upload_start: Option<UploadStart>,
     started_at: Instant,
     access_cache: Arc<Mutex<AccessCache>>,
-}
-
-/// The path at which an upload was opened, and the partner that owned it then.
-#[derive(Clone)]
-struct UploadStart {
-    mounted: MountedPath,
-    owner: Option<ObjectId>,
-}
-
-impl UploadStart {
-    fn new(view: &View, mounted: &MountedPath) -> Self {
-        Self {
-            mounted: mounted.clone(),
-            owner: Self::owner_in(view, mounted),
-        }
-    }
-
-    fn owner_in(view: &View, mounted: &MountedPath) -> Option<ObjectId> {
-        if view.partners.is_empty() {
-            return None;
-        }
-
-        let location = super::quota::storage_path(&mounted.clone().into());
-        view.folder_owner(&location).map(|partner| partner.id)
-    }
-
-    /// Keeps a file for a deleted partner from reaching the next one of its name.
-    fn check_owner(&self, view: &View) -> Result<(), VfsError> {
-        if Self::owner_in(view, &self.mounted) == self.owner {
-            return Ok(());
-        }
-
-        let reason = "the partner of this upload's folder was deleted or has changed";
-        Err(VfsError::Revoked(CloseReason::Revoked(reason.to_owned())))
-    }
 }
 
 /// The account's `Access` for the most recently used view.
@@ -213,11 +179,8 @@ impl OpContext {
 
     /// Returns the backend of the path's storage and the request to send to it.
     pub(super) fn request(&self, mounted: MountedPath) -> (Arc<dyn Backend>, Request) {
-        // The owner of staged uploads includes the object ID, so that a later account of the same name does not find
-        // the partial uploads of this one.
-        let id = self.session.object_id(&(self.inner.view)()).unwrap_or_default();
         let caller = Caller {
-            owner: staging_owner(self.session.account_id(), id),
+            owner: self.staging_area(&mounted),
             client: self.client_id(),
             policy: Arc::new(self.clone()),
         };
@@ -360,7 +323,7 @@ impl OpContext {
 
         let mut context = self.clone();
         if operation == Operation::Write {
-            context.upload_start = Some(UploadStart::new(&(self.inner.view)(), &mounted));
+            context.upload_start = Some(UploadStart::at(&(self.inner.view)(), &mounted));
         }
 
         let (backend, request) = context.request(mounted);
@@ -473,7 +436,7 @@ impl Policy for OpContext {
 
         let access = self.access()?;
         if let Some(start) = &self.upload_start {
-            start.check_owner(access.view())?;
+            start.check_owner(access.view(), mounted)?;
         }
         check_mounted(&access, mounted, operation, subject)
     }
@@ -485,11 +448,6 @@ impl Policy for OpContext {
     fn hashes_uploads(&self) -> bool {
         self.inner.hashes_files()
     }
-}
-
-/// Returns the key of the staging area of an account.
-pub(super) fn staging_owner(account: impl std::fmt::Display, id: ObjectId) -> Arc<str> {
-    format!("{account}/{id}").into()
 }
 
 /// Rejects a path with a component for which `is_reserved` holds.

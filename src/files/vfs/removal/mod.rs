@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::sweep::{Fence, Sweep};
-use crate::context::staging_owner;
+use crate::upload::owner::account_staging_area;
 use crate::{Vfs, VfsError};
 
 /// How long the first sweep waits for a member to confirm the deletion. An isolated one has stopped its transfers by then.
@@ -318,7 +318,7 @@ impl Run<'_> {
     async fn remove_partial_uploads(&self, sweep: &Sweep<'_>) -> Result<(), VfsError> {
         for (account, id) in &self.removal.accounts {
             let (backend, mut request) = sweep.files.request_change(&VirtualPath::root())?;
-            request.caller.owner = staging_owner(account, *id);
+            request.caller.owner = account_staging_area(account, *id);
             match backend.trim_partials(&request, 0).await {
                 Ok(()) | Err(VfsError::NotFound) => {}
                 Err(error) => return Err(error),

@@ -3,6 +3,7 @@
 pub(super) mod allowance;
 pub(crate) mod handover;
 pub(crate) mod open;
+pub(crate) mod owner;
 pub(crate) mod partial;
 pub(super) mod resumable;
 mod retry;

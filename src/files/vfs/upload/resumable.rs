@@ -9,9 +9,9 @@ use argosy_events::FileVerb;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
-use argosy_storage::{Backend, LockedUpload, MountedPath, Request};
-use argosy_util::crypto::random;
+use argosy_storage::{Backend, LockedUpload, MountedPath, Policy, Request};
 
+use super::owner::{UploadStart, new_upload_id};
 use crate::context::{OpContext, locate_in_mount};
 use crate::file::{BackendFile, FileKind, OpenFileInner};
 use crate::task::{finish_on_drop, start};
@@ -43,11 +43,18 @@ impl Vfs {
     /// Returns the progress of one of the account's uploads, or `None` if another request has it locked.
     ///
     /// # Errors
-    /// Returns [`VfsError::NotFound`] if the ID is unknown, has expired, or belongs to another account, and
+    /// Returns [`VfsError::NotFound`] if the ID is unknown, has expired, or belongs to another account, or if the
+    /// upload's folder has changed its partner. Returns
     /// [`VfsError::Exists`] if the upload has been published and has [left a mark](NewUpload::leaves_mark).
     pub async fn resumable_state(&self, session: &Arc<Session>, id: u128) -> Result<Option<UploadState>, VfsError> {
-        let (backend, request) = find(&self.context(session), id).await?;
-        backend.resumable_state(&request, id).await
+        let context = self.context(session).for_resumable(id);
+        let (backend, request) = find(&context, id).await?;
+        let Some(state) = backend.resumable_state(&request, id).await? else {
+            return Ok(None);
+        };
+
+        check_owner(&context, id, &state)?;
+        Ok(Some(state))
     }
 
     /// Locks one of the account's uploads to continue it. Returns `None` if another request has it locked.
@@ -55,13 +62,19 @@ impl Vfs {
     /// # Errors
     /// Fails like [`resumable_state`](Self::resumable_state) and [`open`](Self::open).
     pub async fn lock_resumable(&self, session: &Arc<Session>, id: u128) -> Result<Option<ResumableUpload>, VfsError> {
-        let context = self.context(session);
+        let context = self.context(session).for_resumable(id);
         context.admit().await?;
         let slot = context.inner.handle_limiter.acquire(&context.session)?;
         let (backend, request) = find(&context, id).await?;
         let Some(LockedUpload { file, resumable, state }) = backend.lock_resumable(&request, id).await? else {
             return Ok(None);
         };
+
+        if let Err(error) = check_owner(&context, id, &state) {
+            resumable.suspend().await?;
+            return Err(error);
+        }
+
         let file = BackendFile::Resuming(file, resumable);
         let file = OpenFile::new(OpenFileInner::new(&context, file, FileKind::Ordinary, false, slot));
         Ok(Some(ResumableUpload { file, state }))
@@ -72,7 +85,7 @@ impl Vfs {
     /// # Errors
     /// Fails like [`resumable_state`](Self::resumable_state).
     pub async fn abort_resumable(&self, session: &Arc<Session>, id: u128) -> Result<bool, VfsError> {
-        let context = self.context(session);
+        let context = self.context(session).for_resumable(id);
         let (backend, request) = find(&context, id).await?;
         finish_on_drop(async move {
             let path = backend.abort_resumable(&request, id).await?;
@@ -88,7 +101,7 @@ impl Vfs {
     /// # Errors
     /// Returns [`VfsError::NotFound`] if there is none.
     pub async fn remove_mark(&self, session: &Arc<Session>, id: u128) -> Result<(), VfsError> {
-        let (backend, request) = find(&self.context(session), id).await?;
+        let (backend, request) = find(&self.context(session).for_resumable(id), id).await?;
         backend.remove_mark(&request, id).await
     }
 
@@ -197,14 +210,32 @@ impl ResumableUpload {
 }
 
 async fn create(context: &OpContext, new: &NewUpload) -> Result<u128, VfsError> {
-    let (backend, request) = context.request_open(Operation::Write, &new.path)?;
+    let (_, request) = context.request_open(Operation::Write, &new.path)?;
     request
         .caller
         .check_not_mount(&request.mounted.clone().into(), VfsError::IsFolder)?;
     context.check_quota(&request, &[new.length.unwrap_or(0)]).await?;
-    let id = random::<16>().map_err(|_| VfsError::Io("failed to generate a random upload ID".into()))?;
-    let id = u128::from_be_bytes(id);
+
+    let id = new_upload_id(&(context.inner.view)(), &request.mounted)?;
+    let (backend, request) = context.clone().for_resumable(id).request(request.mounted);
     backend.create_resumable(&request, id, new).await.map(|()| id)
+}
+
+impl OpContext {
+    fn for_resumable(mut self, id: u128) -> Self {
+        self.upload_start = Some(UploadStart::Id(id));
+        self
+    }
+}
+
+/// Reports an upload as gone if its folder has changed its partner. Its data stays until it expires.
+fn check_owner(context: &OpContext, id: u128, state: &UploadState) -> Result<(), VfsError> {
+    let Some(target) = context.locate(&state.path)? else {
+        return Ok(());
+    };
+
+    let checked = UploadStart::Id(id).check_owner(&(context.inner.view)(), &target);
+    checked.or(Err(VfsError::NotFound))
 }
 
 /// Finds the storage that holds the upload.

@@ -135,23 +135,51 @@ async fn root_must_not_be_in_proc() {
     }
 }
 
+/// Creates or deletes a partner that owns a folder in Alice's home.
+fn set_owner(fixture: &Fixture, is_present: bool) {
+    let spec = serde_json::json!({ "folders": [{ "storage": "disk", "path": "/alice/acme" }] });
+    let spec = is_present.then(|| Kind::Partner.deserialize_spec(&spec).unwrap());
+    let key = ObjectKey::new(Kind::Partner, &name("acme"));
+    fixture.update_view(|view| view.substitute(&key, spec).unwrap());
+}
+
+#[tokio::test]
+async fn upload_is_not_resumed_after_its_folder_has_changed_partner() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    alice.create_folder("/acme").await.unwrap();
+
+    for (is_created, target) in [(true, "/acme/a"), (false, "/acme/b")] {
+        let by_id = alice.stage_resumable(target, b"1").await;
+        let locked = alice.lock_resumable(alice.stage_resumable(target, b"1").await).await;
+        let beside = alice.stage_resumable("/a", b"1").await;
+        alice.interrupt(alice.start_upload(target, b"1").await).await;
+        assert_eq!(alice.size(target).await, Ok(1));
+        assert_eq!(alice.offset(by_id).await, 1);
+
+        set_owner(&fixture, is_created);
+
+        assert_eq!(alice.size(target).await, Err(VfsError::NotFound));
+        let state = alice.vfs.resumable_state(&alice.session, by_id).await;
+        assert_eq!(state, Err(VfsError::NotFound));
+        let lock = alice.vfs.lock_resumable(&alice.session, by_id).await;
+        assert_eq!(lock.err(), Some(VfsError::NotFound));
+        let published = locked.publish().await;
+        assert!(matches!(published, Err(VfsError::Revoked(_))), "{published:?}");
+        assert_eq!(alice.offset(beside).await, 1);
+    }
+}
+
 #[tokio::test]
 async fn upload_is_not_published_after_its_folder_has_changed_partner() {
     let fixture = Fixture::new();
     let alice = User::alice(&fixture);
     alice.create_folder("/acme").await.unwrap();
 
-    let set_owner = |is_present: bool| {
-        let spec = serde_json::json!({ "folders": [{ "storage": "disk", "path": "/alice/acme" }] });
-        let spec = is_present.then(|| Kind::Partner.deserialize_spec(&spec).unwrap());
-        let key = ObjectKey::new(Kind::Partner, &name("acme"));
-        fixture.update_view(|view| view.substitute(&key, spec).unwrap());
-    };
-
     for is_created in [true, false] {
         let inside = alice.start_upload("/acme/a", b"1").await;
         let beside = alice.start_upload("/a", b"1").await;
-        set_owner(is_created);
+        set_owner(&fixture, is_created);
 
         let committed = inside.commit().await;
         assert!(matches!(committed, Err(VfsError::Revoked(_))), "{committed:?}");

@@ -29,7 +29,7 @@ fn new_upload(target: &str, length: usize) -> NewUpload {
 
 impl User {
     /// Creates a resumable upload to `target`, writes `content` and releases it. Returns its ID.
-    async fn stage_resumable(&self, target: &str, content: &'static [u8]) -> u128 {
+    pub(crate) async fn stage_resumable(&self, target: &str, content: &'static [u8]) -> u128 {
         let new = new_upload(target, content.len());
         let id = self.vfs.create_resumable(&self.session, &new).await.unwrap();
         let upload = self.lock_resumable(id).await;
@@ -38,12 +38,12 @@ impl User {
         id
     }
 
-    async fn lock_resumable(&self, id: u128) -> ResumableUpload {
+    pub(crate) async fn lock_resumable(&self, id: u128) -> ResumableUpload {
         let upload = self.vfs.lock_resumable(&self.session, id).await;
         upload.unwrap().unwrap()
     }
 
-    async fn offset(&self, id: u128) -> u64 {
+    pub(crate) async fn offset(&self, id: u128) -> u64 {
         let state = self.vfs.resumable_state(&self.session, id).await;
         state.unwrap().unwrap().offset
     }
