@@ -27,6 +27,8 @@ pub(super) enum Mode {
     New,
     /// It continues an interrupted upload, and nothing has been written yet.
     Resumed,
+    /// It continues one, and has been written to since.
+    Continued,
 }
 
 /// What can be read about an upload without waiting for its writer.
@@ -178,7 +180,7 @@ impl Writer {
         if offset > self.size() {
             return Err(OrderError::Gap(self.size()).into());
         }
-        self.mode = Mode::New;
+        self.mode = if offset == 0 { Mode::New } else { Mode::Continued };
         Ok(())
     }
 
@@ -287,6 +289,11 @@ impl Writer {
 
     /// Writes zeros where the client has written nothing.
     async fn fill_holes(&mut self) -> Result<(), StorageError> {
+        // What followed a gap was discarded at the interruption, and the client may not know that.
+        if matches!(self.mode, Mode::Continued) && self.stream.has_gap() {
+            return Err(OrderError::Gap(self.stream.length()).into());
+        }
+
         while self.stream.length() < self.end {
             self.caller.policy.check_active()?;
             let start = self.stream.length();

@@ -442,6 +442,24 @@ async fn restart_truncates_leftovers_at_gap() {
 }
 
 #[tokio::test]
+async fn resumed_upload_with_a_gap_is_not_published() {
+    let fixture = Fixture::new();
+    let file = User::alice(&fixture).start_upload("/big", &[1; 65_536]).await;
+    file.write_at(1 << 20, Bytes::from_static(b"ahead")).await.unwrap();
+    std::mem::forget(file);
+
+    // The client sends only what was not acknowledged.
+    let after = User::new(&fixture, &fixture.node(2), "alice");
+    let file = after.open("/big", &resuming()).await.unwrap();
+    file.write_at(65_536, vec![2; (1 << 20) - 65_536].into()).await.unwrap();
+    file.write_at((1 << 20) + 5, Bytes::from_static(b"end")).await.unwrap();
+
+    let committed = file.commit().await;
+    assert!(matches!(committed, Err(VfsError::Unsupported(_))), "{committed:?}");
+    assert_eq!(fixture.read_file("big"), None);
+}
+
+#[tokio::test]
 async fn restart_removes_leftovers_if_partials_are_disabled() {
     let fixture = Fixture::new();
     fixture.update_storage(|storage| storage.keep_partial_uploads = false);

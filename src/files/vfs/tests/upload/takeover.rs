@@ -94,15 +94,14 @@ async fn late_truncate_by_old_holder_does_not_affect_published_file() {
     let fixture = Fixture::new();
     let (vfs, paused, resume) = pausing_node(&fixture, FaultPoint::Truncate, 1);
     let old = User::new(&fixture, &vfs, "alice");
-    let file = old.start_upload("/big", b"12345").await;
-    // Both writes are in one block, so the file has no hole and the other node resumes after the gap.
-    file.write_at(7, Bytes::from_static(b"ahead")).await.unwrap();
+    let file = old.start_upload("/big", &[1; 65_536]).await;
+    file.write_at(1 << 20, Bytes::from_static(b"ahead")).await.unwrap();
     drop(file);
     wait_for(paused).await;
-    publish_elsewhere(&fixture, 12, b"rest").await;
+    publish_elsewhere(&fixture, 65_536, b"rest").await;
     resume.send(()).unwrap();
     old.settle().await;
-    assert_eq!(fixture.read_file("big").unwrap(), b"12345\0\0aheadrest");
+    assert_eq!(fixture.read_file("big").unwrap(), [&[1; 65_536][..], b"rest"].concat());
     assert!(fixture.staged_files().is_empty());
 }
 

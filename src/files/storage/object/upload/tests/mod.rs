@@ -321,6 +321,13 @@ async fn check_resuming(flavor: Flavor) {
     publish(file).await.unwrap();
     node.assert_content(name, &data);
 
+    // What the client takes as stored is not replaced with zeros.
+    node.interrupt("gap", b"one").await;
+    let file = other.start("gap", "", 3, b"two").await;
+    write(&*file, 10, b"end").await.unwrap();
+    assert!(is_unsupported(file.commit().await.map(drop)));
+    file.release(false).await;
+
     // A stale writer has its data in memory, and its successor has already removed the record.
     let stale = node.start("small", "ct", 0, b"one").await;
     stale.sync().await.unwrap();
