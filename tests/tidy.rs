@@ -165,6 +165,19 @@ const IMPLEMENTED_ONCE: &[(&str, &str, &[&str])] = &[
     (r#""\{\w*:02x\}""#, "hex::encode", &[]),
     (r"(cause|error)\.source\(\)( \{|;)", "argosy_util::error", &[]),
     (r"get_all\([\w:]*COOKIE\)", "argosy_util::http::find_cookie", &[]),
+    (
+        r#"target_os|feature = "portable""#,
+        "a module `os` with a version for Linux and a portable one",
+        &[
+            "/os/mod.rs",
+            "/os/portable.rs",
+            "/sandbox/mod.rs",
+            "src/main.rs",
+            "/net/bulk.rs",
+        ],
+    ),
+    // On macOS, `fsync` does not reach the disk.
+    (r"fs::f(data)?sync\(", "File::sync_all", &["/os/linux.rs"]),
     // The remote commands do not depend on `net`.
     (
         r"TcpStream::connect",

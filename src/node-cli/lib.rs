@@ -12,6 +12,7 @@ mod join;
 mod limits;
 mod logging;
 mod node_key;
+mod os;
 mod owner;
 mod recover;
 mod serve;

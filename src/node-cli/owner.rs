@@ -32,10 +32,9 @@ pub fn switch_to_owner(data: &Path) -> Result<(), CliError> {
 fn switch_to(uid: Uid, default_gid: Gid) -> nix::Result<()> {
     let user = User::from_uid(uid).ok().flatten();
     let gid = user.as_ref().map_or(default_gid, |user| user.gid);
-    match user.and_then(|user| CString::new(user.name).ok()) {
-        Some(name) => unistd::initgroups(&name, gid)?,
-        None => unistd::setgroups(&[gid])?,
-    }
+    let name = user.and_then(|user| CString::new(user.name).ok());
+
+    crate::os::set_groups(name.as_deref(), gid)?;
     unistd::setgid(gid)?;
     unistd::setuid(uid)
 }

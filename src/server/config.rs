@@ -127,6 +127,10 @@ pub enum ParseError {
     /// An item of `script_folders` is a relative path.
     #[error("`script_folders` must contain absolute paths")]
     RelativeScriptFolder,
+    /// `enable_scripts` is set on a system without a sandbox.
+    #[error("scripts run only on Linux, because this system has no sandbox for them")]
+    #[hint("remove `enable_scripts`")]
+    NoSandbox,
     /// `output_dir` is a relative path.
     #[error("`output_dir` must be an absolute path")]
     RelativeOutputDir,
@@ -221,6 +225,10 @@ impl NodeConfig {
         let shutdown_delay = raw.shutdown_delay.map(|delay| delay.0);
         if shutdown_delay > Some(MAX_SHUTDOWN_DELAY.0) {
             return Err(ParseError::ShutdownDelayTooLong);
+        }
+
+        if argosy_util::os::IS_PORTABLE && raw.enable_scripts == Some(true) {
+            return Err(ParseError::NoSandbox);
         }
 
         let script_folders = raw.script_folders.unwrap_or_default();

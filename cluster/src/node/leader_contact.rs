@@ -8,9 +8,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use argosy_util::os;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::envelope::wire::{Framed, framed};
@@ -20,7 +20,7 @@ const FILE: &str = "leader-contact";
 /// On-disk record of the last leader contact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct LeaderContactV1 {
-    /// Kernel boot ID at the time of writing.
+    /// Kernel boot ID at the time of writing. Empty if the system has none.
     boot_id: String,
     /// Boot time of the last contact, in milliseconds. Negative if the contact preceded that boot.
     contact_ms: i64,
@@ -52,10 +52,9 @@ struct ClockReading {
 
 impl ClockReading {
     fn read() -> Self {
-        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
-            boot_id: boot_id.trim().to_owned(),
+            boot_id: os::boot_id().unwrap_or_default(),
             since_boot_ms: since_boot_ms(),
             wall_ms: i64::try_from(wall.as_millis()).unwrap_or(i64::MAX),
         }
@@ -63,8 +62,7 @@ impl ClockReading {
 }
 
 fn since_boot_ms() -> i64 {
-    let now = clock_gettime(ClockId::Boottime);
-    now.tv_sec.saturating_mul(1_000).saturating_add(now.tv_nsec / 1_000_000)
+    i64::try_from(os::since_boot().as_millis()).unwrap_or(i64::MAX)
 }
 
 impl LeaderContact {
@@ -117,14 +115,19 @@ impl LeaderContact {
 /// is greater. Setting the wall clock back therefore cannot reduce the age, and setting it forward errs on the safe
 /// side.
 fn restore_contact_ms(stored: &LeaderContactV1, now: &ClockReading) -> i64 {
-    if stored.boot_id == now.boot_id {
+    let is_known = !now.boot_id.is_empty();
+    if is_known && stored.boot_id == now.boot_id {
         return stored.contact_ms.min(now.since_boot_ms);
     }
-    let age_by_boot_time = stored
-        .written_ms
-        .saturating_sub(stored.contact_ms)
-        .max(0)
-        .saturating_add(now.since_boot_ms);
+
+    // Without a boot ID, this may still be the same boot, unless the boot time has gone back.
+    let since_written = if is_known || now.since_boot_ms < stored.written_ms {
+        now.since_boot_ms
+    } else {
+        now.since_boot_ms - stored.written_ms
+    };
+    let stored_age = stored.written_ms.saturating_sub(stored.contact_ms).max(0);
+    let age_by_boot_time = stored_age.saturating_add(since_written);
     let age_by_wall_clock = now.wall_ms.saturating_sub(stored.contact_wall_ms);
     now.since_boot_ms
         .saturating_sub(age_by_boot_time.max(age_by_wall_clock))
@@ -155,6 +158,11 @@ mod tests {
         // After a reboot: a stored age of 20 s plus 10 s since boot. Only the wall clock covers the downtime.
         check("two", 10_000, 1_100_000, 100_000);
         check("two", 10_000, 0, 30_000);
+        // Without a boot ID.
+        check("", 80_000, 1_030_000, 30_000);
+        check("", 80_000, 0, 30_000);
+        check("", 80_000, 1_100_000, 100_000);
+        check("", 10_000, 0, 30_000);
     }
 
     #[test]

@@ -27,7 +27,7 @@ use crate::limits::{
 /// Returns the number of free bytes on the file system that contains a path.
 type FreeBytes = Box<dyn Fn(&Path) -> io::Result<u64> + Send + Sync>;
 /// Allocates the given number of bytes for a file, starting at offset 0.
-type Allocate = Box<dyn Fn(&File, FallocateFlags, u64) -> Result<(), Errno> + Send + Sync>;
+type Allocate = Box<dyn Fn(&File, Allocation, u64) -> Result<(), Errno> + Send + Sync>;
 
 /// Preallocated disk space for the Raft log of one node.
 pub struct DiskReserve {
@@ -146,7 +146,7 @@ impl DiskReserve {
         };
 
         let file = OpenOptions::new().write(true).open(self.log.join(&newest))?;
-        let reserve_blocks = || (self.allocate)(&file, FallocateFlags::KEEP_SIZE, LOG_PREALLOCATE_BYTES);
+        let reserve_blocks = || (self.allocate)(&file, Allocation::KeepSize, LOG_PREALLOCATE_BYTES);
         let mut reserved = reserve_blocks();
         if reserved.is_err_and(is_full) && self.reserve.exists() {
             tracing::warn!(reserve = %self.reserve.display(), "releasing the reserved space for the Raft log");
@@ -155,7 +155,7 @@ impl DiskReserve {
         }
         match reserved {
             Ok(()) => {}
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.mark_unsupported(state),
+            Err(Errno::NOTSUP | Errno::NOSYS) => self.mark_unsupported(state),
             Err(error) => return Err(error.into()),
         }
 
@@ -173,7 +173,7 @@ impl DiskReserve {
             fs::remove_file(&self.reserve)?;
         }
         match Errno::from_io_error(&error) {
-            Some(Errno::OPNOTSUPP | Errno::NOSYS) => self.mark_unsupported(&mut self.state()),
+            Some(Errno::NOTSUP | Errno::NOSYS) => self.mark_unsupported(&mut self.state()),
             Some(errno) if is_full(errno) => {}
             _ => return Err(error),
         }
@@ -183,7 +183,7 @@ impl DiskReserve {
     /// Creates a file with `bytes` bytes allocated. On failure, the caller must remove the partial file.
     fn create_allocated_file(&self, path: &Path, bytes: u64) -> io::Result<File> {
         let file = File::create(path)?;
-        (self.allocate)(&file, FallocateFlags::empty(), bytes)?;
+        (self.allocate)(&file, Allocation::Extend, bytes)?;
         Ok(file)
     }
 
@@ -197,8 +197,18 @@ impl DiskReserve {
     }
 }
 
-fn allocate(file: &File, flags: FallocateFlags, bytes: u64) -> Result<(), Errno> {
-    rustix::fs::fallocate(file, flags, 0, bytes)
+/// Whether an allocation changes the size of the file.
+#[derive(Clone, Copy)]
+enum Allocation {
+    KeepSize,
+    Extend,
+}
+
+fn allocate(file: &File, allocation: Allocation, bytes: u64) -> Result<(), Errno> {
+    match allocation {
+        Allocation::KeepSize => argosy_util::os::preallocate(file, 0, bytes),
+        Allocation::Extend => rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes),
+    }
 }
 
 /// Returns `true` if `errno` means that the file system or a quota is out of space.

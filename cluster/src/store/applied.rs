@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rustix::fs::FallocateFlags;
 
 use super::write_buffer::{ReserveSpaceFn, WriteBuffer};
 use super::{packs, quarantine, sync_dir};
@@ -283,12 +282,7 @@ fn space_reserver(path: &Path) -> ReserveSpaceFn {
     Box::new(move || {
         let reserved = File::options().write(true).open(&file).and_then(|file| {
             let end = file.metadata()?.len();
-            Ok(rustix::fs::fallocate(
-                &file,
-                FallocateFlags::KEEP_SIZE,
-                end,
-                APPLIED_HEADROOM_BYTES,
-            )?)
+            Ok(argosy_util::os::preallocate(&file, end, APPLIED_HEADROOM_BYTES)?)
         });
         quarantine::space_available(reserved)
     })

@@ -20,7 +20,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex as StdMutex;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -404,7 +403,7 @@ async fn connect_peer(
     let keep_alive_timeout = match lane {
         Lane::Snapshot => limits::BUSY_KEEP_ALIVE_TIMEOUT,
         Lane::Consensus | Lane::Peer => {
-            SockRef::from(tls.get_ref().0).set_tcp_notsent_lowat(limits::MAX_UNSENT_BYTES)?;
+            argosy_util::os::limit_unsent(tls.get_ref().0, limits::MAX_UNSENT_BYTES)?;
             // The handshakes took two round trips, which is also about what a lost packet costs.
             limits::KEEP_ALIVE_TIMEOUT + started.elapsed()
         }

@@ -82,7 +82,7 @@ pub async fn connect(config: Arc<ClientConfig>, socket: TcpStream) -> io::Result
 
 /// Keeps the kernel from queueing much more than the network can carry.
 pub(crate) fn limit_unsent(socket: &TcpStream) -> io::Result<()> {
-    socket2::SockRef::from(socket).set_tcp_notsent_lowat(BUFFER_BYTES)
+    argosy_util::os::limit_unsent(socket, BUFFER_BYTES)
 }
 
 /// Returns the authenticated public key of the other end.

@@ -228,19 +228,8 @@ impl Clock {
 /// Returns the milliseconds since boot, including time spent suspended.
 ///
 /// [`std::time::Instant`] excludes that time, so a node that resumes while its peers are down would stay behind.
-#[cfg(target_os = "linux")]
 fn millis_since_boot() -> i64 {
-    let elapsed = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    elapsed
-        .tv_sec
-        .saturating_mul(1_000)
-        .saturating_add(elapsed.tv_nsec / 1_000_000)
-}
-
-/// Returns the system time instead. Only nodes have a cluster clock, and they run on Linux.
-#[cfg(not(target_os = "linux"))]
-fn millis_since_boot() -> i64 {
-    Clock::system().now().0
+    i64::try_from(argosy_util::os::since_boot().as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

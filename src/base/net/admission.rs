@@ -271,8 +271,7 @@ impl Admission {
 
         if lingering.is_none() {
             if let (Security::Plain, Some(socket)) = (&reply.security, pending.socket.direct()) {
-                let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-                let _ = rustix::net::send(socket, &reply.message, flags);
+                let _ = rustix::net::send(socket, &reply.message, SendFlags::DONTWAIT);
             }
             return;
         }

@@ -11,22 +11,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use nix::sys::socket::setsockopt;
-use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::limits::{MAX_BATCH_DELAY, MIN_DIRECT_READ_BYTES, READ_BATCH_BYTES};
-
-sockopt_impl!(
-    /// The number of received bytes from which a socket is reported as readable. rustix does not have this option.
-    ReceiveLowWatermark,
-    Both,
-    libc::SOL_SOCKET,
-    libc::SO_RCVLOWAT,
-    usize
-);
+use crate::os::set_receive_watermark;
 
 /// The uploads in progress on one connection.
 #[derive(Debug, Default)]
@@ -134,7 +124,7 @@ impl BulkReader {
         if std::mem::take(&mut self.has_progressed) && expects_batch {
             if let Some(timer) = &mut self.timer {
                 timer.as_mut().reset(Instant::now() + MAX_BATCH_DELAY);
-            } else if setsockopt(socket, ReceiveLowWatermark, &READ_BATCH_BYTES).is_ok() {
+            } else if set_receive_watermark(socket, READ_BATCH_BYTES).is_ok() {
                 self.timer = Some(Box::pin(sleep(MAX_BATCH_DELAY)));
             }
         }
@@ -142,13 +132,13 @@ impl BulkReader {
             && (!expects_batch || timer.as_mut().poll(context).is_ready())
         {
             self.timer = None;
-            setsockopt(socket, ReceiveLowWatermark, &1)?;
+            set_receive_watermark(socket, 1)?;
         }
         Ok(())
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux", not(feature = "portable")))]
 mod tests {
     use std::future::poll_fn;
     use std::time::Duration;
@@ -159,6 +149,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::os::ReceiveLowWatermark;
 
     struct Fixture {
         peer: TcpStream,

@@ -11,6 +11,7 @@ pub mod gateway;
 pub mod http;
 pub mod http_client;
 pub mod limits;
+mod os;
 pub mod outbound;
 pub mod permit;
 pub mod proxy;

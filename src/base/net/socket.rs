@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use argosy_util::os::PEER_LASTS_UNTIL_ACKNOWLEDGED;
 use bytes::{Buf, Bytes};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, sockopt};
@@ -89,7 +90,9 @@ impl Socket {
     pub(crate) async fn is_reset_after_eof(&self) -> bool {
         match self {
             // A socket has no peer once both sides are done.
-            Self::Direct(socket) if socket.peer_addr().is_ok() => sleep(RESET_DELAY).await,
+            Self::Direct(socket) if !PEER_LASTS_UNTIL_ACKNOWLEDGED || socket.peer_addr().is_ok() => {
+                sleep(RESET_DELAY).await
+            }
             Self::Direct(_) => {}
             Self::Relayed(_) => return matches!(timeout(RESET_DELAY, self.tcp().peek(&mut [0])).await, Ok(Err(_))),
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::AllowList;
 use argosy_net::{AcceptedConnection, AdmissionPolicy, BusyReply, Security, Serve, ServeError, ServeFuture, TlsSource};
+use argosy_util::os::MAX_SOCKET_PATH_BYTES;
 use argosy_util::span;
 use axum::Router;
 use ipnet::IpNet;
@@ -153,6 +154,15 @@ pub fn bind_socket(path: &Path) -> io::Result<UnixListener> {
             format!("failed to {action} the admin socket {}: {error}", path.display()),
         )
     };
+
+    if path.as_os_str().len() > MAX_SOCKET_PATH_BYTES {
+        let reason = format!("its path has more than {MAX_SOCKET_PATH_BYTES} bytes; use a shorter data directory");
+        return Err(with_context(
+            "open",
+            io::Error::new(io::ErrorKind::InvalidInput, reason),
+        ));
+    }
+
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(with_context("replace", error)),
         _ => {}

@@ -31,7 +31,7 @@ pub mod parse;
 mod pause;
 mod report;
 mod resource;
-#[cfg(any(test, not(target_os = "linux")))]
+#[cfg(any(test, not(unix)))]
 pub mod standalone;
 mod status;
 pub mod sys;

@@ -1,4 +1,4 @@
-//! The `argosy` program on Windows and macOS, which has no server code.
+//! The `argosy` program on Windows, which has no server code.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

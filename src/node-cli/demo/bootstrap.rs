@@ -14,6 +14,7 @@ use argosy_server::config::{self, NodeConfig};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::layout::Layout;
 use super::nodes::LOG_FILE;
 use super::{ADMIN_PORT, Demo, DemoError, GATEWAY, PEER_PORT, PORTS, Variables, node_name, render};
 use crate::gateway::IDENTITY_FILE;
@@ -62,12 +63,22 @@ impl Demo {
         self.run_client(number, &[arguments, &options].concat(), input)
     }
 
-    /// Returns the initial port of each service.
+    /// Returns the initial ports of each service.
     fn initial_ports(&self) -> Variables {
-        let ports = PORTS
-            .iter()
-            .map(|(name, port)| (*name, self.address(1, *port).port().to_string()));
-        ports.collect()
+        let mut variables = Variables::new();
+
+        for (name, default) in PORTS {
+            let port = |number| self.address(number, *default).port();
+            variables.insert((*name).to_owned(), port(1).to_string());
+
+            if self.layout == Layout::OwnPorts {
+                let nodes = json!({ node_name(2): { "port": port(2) }, node_name(3): { "port": port(3) } });
+                variables.insert(format!("{name}-nodes"), nodes.to_string());
+                variables.insert(format!("{name}-public-port"), port(GATEWAY).to_string());
+            }
+        }
+
+        variables
     }
 
     /// Creates node 1 without starting it.
@@ -190,9 +201,12 @@ impl Demo {
                 .iter()
                 .map(|key| &key.spec[field!(host_key::Output, fingerprint)]),
         );
-        let mut variables = self.initial_ports();
+        let ignores_case = argosy_util::os::ALWAYS_FOLDS_NAMES || self.dir.join("FILES").exists();
+
         // JSON strings are valid in YAML.
-        variables.extend([
+        let values = [
+            ("ignores-case", ignores_case.to_string()),
+            ("gateway-host", self.address(GATEWAY, 0).ip().to_string()),
             ("files", json!(self.dir.join("files").to_string_lossy()).to_string()),
             ("public-key", json!(public.trim_end()).to_string()),
             ("password", json!(*password).to_string()),
@@ -200,7 +214,10 @@ impl Demo {
             ("fingerprints", json!(fingerprints).to_string()),
             ("private-key", json!(private.as_str()).to_string()),
             ("gateway-address", self.address(GATEWAY, PEER_PORT).to_string()),
-        ]);
+        ];
+        let mut variables = self.initial_ports();
+        variables.extend(values.map(|(name, value)| (name.to_owned(), value)));
+
         let gateway = node_name(GATEWAY);
         if self
             .objects(1, Kind::Gateway)?

@@ -5,11 +5,12 @@
 
 mod bootstrap;
 mod history;
+mod layout;
 mod nodes;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
@@ -29,12 +30,13 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::layout::Layout;
 use self::nodes::{NodeProcess, READY_TIMEOUT};
 use crate::init;
 
-/// The numbers of the nodes. Node N listens on 127.0.0.N.
+/// The numbers of the nodes.
 const NODES: [u8; 3] = [1, 2, 3];
-/// The number that stands for the gateway, which listens on 127.0.0.9.
+/// The number that stands for the gateway.
 const GATEWAY: u8 = 9;
 const ADMIN_PORT: u16 = 8443;
 const PEER_PORT: u16 = 7400;
@@ -60,11 +62,10 @@ const CLIENT_FILES: &[(&str, &str)] = &[
         "cacert = cert.pem\nuser = demo:{{password}}\nfail\nno-progress-meter\n",
     ),
     // Each demo generates a new host key, which `ssh` would reject if it had stored an earlier demo's key.
-    (
-        "ssh_config",
-        "Port {{sftp}}\nIdentityFile demo-key\nIdentitiesOnly yes\nNoHostAuthenticationForLocalhost yes\n",
-    ),
+    ("ssh_config", include_str!("ssh_config")),
 ];
+/// The file that exists in the directory of a cluster with [`Layout::OwnPorts`].
+const OWN_PORTS_FILE: &str = ".own-ports";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why the demo failed.
@@ -82,7 +83,7 @@ pub enum DemoError {
     #[hint("omit --port-offset, or choose another directory")]
     PortOffsetChanged { dir: PathBuf, offset: u16 },
     #[error("cannot listen on {address}: {error}")]
-    #[hint("stop the program that uses the port (see `ss -ltnp`), or create a new demo with `--port-offset 100`")]
+    #[hint("stop the program that uses the port (see `lsof -i`), or create a new demo with `--port-offset 100`")]
     PortUnavailable { address: SocketAddr, error: std::io::Error },
     #[error("another user can write to {}", .0.display())]
     #[hint("choose a directory that does not exist yet, or one that only you can write to")]
@@ -139,7 +140,9 @@ fn trusted_dir(dir: &Path) -> Result<PathBuf, DemoError> {
 
 /// Runs the demo until it receives a shutdown signal.
 pub fn run(args: &DemoArgs) -> Result<(), DemoError> {
+    // On macOS, this can be the link that the demo is about to replace.
     let program = std::env::current_exe()
+        .and_then(std::fs::canonicalize)
         .map_err(|error| DemoError::Io("failed to locate the current executable".to_owned(), error))?;
     let runtime = sys::runtime()?;
     let shutdown = watch_shutdown_signals(&runtime)?;
@@ -157,6 +160,7 @@ pub fn run(args: &DemoArgs) -> Result<(), DemoError> {
         dir,
         temporary: args.dir.is_none(),
         port_offset: 0,
+        layout: Layout::OwnAddresses,
         program,
         nodes: Vec::new(),
         runtime,
@@ -190,10 +194,11 @@ fn watch_shutdown_signals(runtime: &Runtime) -> Result<Arc<AtomicBool>, DemoErro
     Ok(shutdown)
 }
 
-/// Returns the path of a temporary demo directory. The name is random, so another user cannot create it first.
+/// Returns the path of a temporary demo directory. The name is random, so another user cannot create it first. It
+/// is short, because the sockets in it must fit into 103 bytes on macOS, where the folder above it already has 56.
 fn random_temp_dir() -> Result<PathBuf, DemoError> {
-    let random = u64::from_le_bytes(argosy_util::crypto::random().map_err(SysError::Random)?);
-    Ok(std::env::temp_dir().join(format!("argosy-demo-{random:016x}")))
+    let random = u32::from_le_bytes(argosy_util::crypto::random().map_err(SysError::Random)?);
+    Ok(std::env::temp_dir().join(format!("argosy-demo-{random:08x}")))
 }
 
 /// Returns the name of a node or the gateway, which is also the name of its data directory.
@@ -206,7 +211,15 @@ fn node_name(number: u8) -> String {
 }
 
 /// The values of a template's `{{name}}` placeholders.
-type Variables = BTreeMap<&'static str, String>;
+type Variables = BTreeMap<String, String>;
+
+/// Returns those of the named values that exist.
+fn variables<const N: usize>(values: [(&str, Option<String>); N]) -> Variables {
+    let existing = values
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    existing.collect()
+}
 
 /// Fills in the placeholders of `template`. A line is omitted if one of its placeholders has no value.
 fn render(template: &str, variables: &Variables) -> String {
@@ -235,6 +248,7 @@ struct Demo {
     /// Whether to remove the directory when the demo ends.
     temporary: bool,
     port_offset: u16,
+    layout: Layout,
     program: PathBuf,
     nodes: Vec<NodeProcess>,
     runtime: Runtime,
@@ -252,7 +266,7 @@ impl Drop for Demo {
 }
 
 impl Demo {
-    /// Sets the port offset, which is fixed for an existing cluster, and checks that the ports are free.
+    /// Sets the layout and the port offset, which are fixed for an existing cluster, and checks that the ports are free.
     fn select_ports(&mut self, requested: Option<u16>) -> Result<(), DemoError> {
         let mut ports = vec![ADMIN_PORT, PEER_PORT];
         if self.node_exists(1) {
@@ -265,8 +279,15 @@ impl Demo {
 
             // The service ports may have been changed since, so the nodes check those.
             self.port_offset = offset;
+            if self.dir.join(OWN_PORTS_FILE).exists() {
+                self.layout = Layout::OwnPorts;
+            }
         } else {
             self.port_offset = requested.unwrap_or(0);
+            self.layout = Layout::detect();
+            if self.layout == Layout::OwnPorts {
+                self.write_private_file(OWN_PORTS_FILE, "")?;
+            }
             ports.extend(PORTS.iter().map(|(_, port)| port));
         }
 
@@ -318,29 +339,22 @@ impl Demo {
     /// Writes the files that the instructions refer to, then prints the instructions.
     fn print_instructions(&self) -> Result<(), DemoError> {
         let password = std::fs::read_to_string(self.dir.join(bootstrap::PASSWORD_FILE)).unwrap_or_default();
-        let mut variables = Variables::from([
-            ("dir", shell_quote(&self.dir.to_string_lossy())),
-            ("admin", self.address(1, ADMIN_PORT).port().to_string()),
-            ("password", password.trim().to_owned()),
-        ]);
-        variables.extend(cfg!(debug_assertions).then(|| ("build-note", BUILD_NOTE.to_owned())));
-        variables.extend(
-            self.pid(GATEWAY)
-                .map(|_| ("gateway", self.address(GATEWAY, 0).ip().to_string())),
-        );
-        variables.extend(self.pid(3).map(|pid| ("node-3-pid", pid.to_string())));
-
         let link = self.run_client(1, &["console"], None)?;
-        variables.extend(link["url"].as_str().map(|url| ("console", url.to_owned())));
+        let gateway = self.address(GATEWAY, 0).ip();
+        let has_own_ports = self.layout == Layout::OwnPorts;
 
-        // The services of an existing cluster may have been changed, disabled or deleted.
-        for object in self.objects(1, Kind::Service)? {
-            let service = Shown::<Service>::deserialize(&object.spec)?;
-            let known = PORTS
-                .iter()
-                .find(|(name, _)| service.enabled && *name == object.name.as_str());
-            variables.extend(known.map(|(name, _)| (*name, service.port.to_string())));
-        }
+        let mut variables = variables([
+            ("dir", Some(shell_quote(&self.dir.to_string_lossy()))),
+            ("admin", Some(self.address(1, ADMIN_PORT).port().to_string())),
+            ("password", Some(password.trim().to_owned())),
+            ("build-note", cfg!(debug_assertions).then(|| BUILD_NOTE.to_owned())),
+            ("own-ports", has_own_ports.then(String::new)),
+            ("own-addresses", (!has_own_ports).then(String::new)),
+            ("gateway", self.pid(GATEWAY).map(|_| gateway.to_string())),
+            ("node-3-pid", self.pid(3).map(|pid| pid.to_string())),
+            ("console", link["url"].as_str().map(str::to_owned)),
+        ]);
+        variables.extend(self.service_variables()?);
 
         for (name, template) in CLIENT_FILES {
             self.write_private_file(name, &render(template, &variables))?;
@@ -366,6 +380,38 @@ impl Demo {
             .map_err(|error| DemoError::Io("standard output".to_owned(), error))
     }
 
+    /// Returns the port of each service on node 1, and as `SERVICE-N` its address on each node and on the gateway.
+    fn service_variables(&self) -> Result<Variables, DemoError> {
+        let mut variables = Variables::new();
+
+        // The services of an existing cluster may have been changed, disabled or deleted.
+        for object in self.objects(1, Kind::Service)? {
+            let service = Shown::<Service>::deserialize(&object.spec)?;
+            let name = object.name.as_str();
+            if !service.enabled || PORTS.iter().all(|(known, _)| *known != name) {
+                continue;
+            }
+            variables.insert(name.to_owned(), service.port.to_string());
+
+            for number in NODES {
+                let overridden = service.nodes.get(&node_name(number)).and_then(|node| node.port);
+                let port = overridden.unwrap_or(service.port);
+                let address = SocketAddr::new(self.address(number, 0).ip(), port);
+                variables.insert(format!("{name}-{number}"), address.to_string());
+                variables.insert(format!("{name}-{number}-host"), address.ip().to_string());
+                variables.insert(format!("{name}-{number}-port"), port.to_string());
+            }
+
+            if self.pid(GATEWAY).is_some() {
+                let port = service.public_port.unwrap_or(service.port);
+                let address = SocketAddr::new(self.address(GATEWAY, 0).ip(), port);
+                variables.insert(format!("{name}-gateway"), address.to_string());
+            }
+        }
+
+        Ok(variables)
+    }
+
     fn is_shutting_down(&self) -> bool {
         self.shutdown.load(Ordering::Relaxed)
     }
@@ -387,7 +433,7 @@ impl Demo {
 
     /// Returns a node's address for a default port, with the port offset applied.
     fn address(&self, number: u8, port: u16) -> SocketAddr {
-        (Ipv4Addr::new(127, 0, 0, number), port.saturating_add(self.port_offset)).into()
+        self.layout.address(number, port.saturating_add(self.port_offset))
     }
 
     fn write_private_file(&self, name: &str, content: &str) -> Result<(), DemoError> {
@@ -462,7 +508,11 @@ mod tests {
 
     #[test]
     fn render_omits_lines_without_a_value() {
-        let variables = Variables::from([("a", "1".to_owned()), ("b", "{{a}}".to_owned())]);
+        let variables = variables([
+            ("a", Some("1".to_owned())),
+            ("b", Some("{{a}}".to_owned())),
+            ("missing", None),
+        ]);
         let rendered = render("{{a}} and {{b}}\n{{a}} and {{missing}}\nplain\n", &variables);
         assert_eq!(rendered, "1 and {{a}}\nplain\n");
     }

@@ -10,10 +10,7 @@ use argosy_api::status::{GatewayState, GetStatus, NodeReport};
 use argosy_cli::SOCKET_NAME;
 use argosy_model::catalog::Kind;
 use futures_util::future::join_all;
-use rustix::fd::OwnedFd;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::net::UnixStream;
 
 use super::{Demo, DemoError, GATEWAY, NODES, PEER_PORT, POLL_INTERVAL, PORTS, node_name};
@@ -146,13 +143,20 @@ impl Demo {
         if self.nodes.is_empty() {
             return;
         }
-        let running = self.nodes.iter().filter(|node| !node.exited);
-        let pidfds = running.filter_map(|node| pidfd_open(Pid::from_child(&node.child), PidfdFlags::empty()).ok());
-        self.runtime.block_on(async { join_all(pidfds.map(terminate)).await });
+
+        for node in self.nodes.iter().filter(|node| !node.exited) {
+            let _ = kill_process(Pid::from_child(&node.child), Signal::TERM);
+        }
+
+        let deadline = Instant::now() + STOP_TIMEOUT;
         for node in &mut self.nodes {
+            while matches!(node.child.try_wait(), Ok(None)) && Instant::now() < deadline {
+                std::thread::sleep(POLL_INTERVAL);
+            }
             let _ = node.child.kill();
             let _ = node.child.wait();
         }
+
         let sockets = NODES.map(|number| self.data_dir(number).join(SOCKET_NAME));
         self.runtime
             .block_on(join_all(sockets.iter().map(|socket| terminate_listener(socket))));
@@ -162,12 +166,17 @@ impl Demo {
 /// Stops the process that listens on a node's admin socket, if there is one.
 async fn terminate_listener(socket: &Path) -> Option<()> {
     let pid = listener_pid(socket).await?;
-    let pidfd = pidfd_open(pid, PidfdFlags::empty()).ok()?;
-    // The node may have exited, and its PID been reused, before the pidfd was opened.
-    if listener_pid(socket).await? != pid {
-        return None;
+
+    for signal in [Signal::TERM, Signal::KILL] {
+        kill_process(pid, signal).ok()?;
+
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            test_kill_process(pid).ok()?;
+        }
     }
-    terminate(pidfd).await
+    None
 }
 
 /// Returns the PID of the process that listens on `socket`, if it belongs to the current user.
@@ -177,22 +186,6 @@ async fn listener_pid(socket: &Path) -> Option<Pid> {
         return None;
     }
     Pid::from_raw(peer.pid()?)
-}
-
-/// Sends SIGTERM and waits for the process to exit. Sends SIGKILL after [`STOP_TIMEOUT`].
-#[expect(
-    deprecated,
-    reason = "the replacement is unsafe, and `with_interest` is sound for an `OwnedFd`"
-)]
-async fn terminate(pidfd: OwnedFd) -> Option<()> {
-    let pidfd = AsyncFd::with_interest(pidfd, Interest::READABLE).ok()?;
-    for signal in [Signal::TERM, Signal::KILL] {
-        pidfd_send_signal(pidfd.get_ref(), signal).ok()?;
-        if tokio::time::timeout(STOP_TIMEOUT, pidfd.readable()).await.is_ok() {
-            return Some(());
-        }
-    }
-    None
 }
 
 /// Checks that the node reports the demo's services as enforced. Connecting to a port would not prove this, because

@@ -1,4 +1,4 @@
-# The demo's objects, in the format of `argosy apply`. bootstrap.rs fills in the placeholders.
+# The demo's objects, in the format of `argosy apply`. bootstrap.rs fills in the placeholders, and omits a line without a value.
 - kind: settings
   name: cluster
   spec:
@@ -10,6 +10,7 @@
   name: files
   spec:
     root: {{files}}
+    case_insensitive: {{ignores-case}}
 - kind: account
   name: demo
   spec:
@@ -27,11 +28,13 @@
   name: gateway
   spec:
     address: {{gateway-address}}
-    service_address: 127.0.0.9
+    service_address: {{gateway-host}}
 - kind: service
   name: sftp
   spec:
     port: {{sftp}}
+    public_port: {{sftp-public-port}}
+    nodes: {{sftp-nodes}}
     host_keys: {{host-keys}}
     gateways: [gateway]
 - kind: service
@@ -39,6 +42,8 @@
   spec:
     type: ftps
     port: {{ftps}}
+    public_port: {{ftps-public-port}}
+    nodes: {{ftps-nodes}}
     gateways: [gateway]
     tls: { certificates: [demo] }
 - kind: service
@@ -46,6 +51,8 @@
   spec:
     type: ftps-implicit
     port: {{ftps-implicit}}
+    public_port: {{ftps-implicit-public-port}}
+    nodes: {{ftps-implicit-nodes}}
     gateways: [gateway]
     tls: { certificates: [demo] }
 - kind: service
@@ -53,6 +60,8 @@
   spec:
     type: http
     port: {{http}}
+    public_port: {{http-public-port}}
+    nodes: {{http-nodes}}
     gateways: [gateway]
     publish_unencrypted: true
 - kind: service
@@ -60,6 +69,8 @@
   spec:
     type: https
     port: {{https}}
+    public_port: {{https-public-port}}
+    nodes: {{https-nodes}}
     gateways: [gateway]
     tls: { certificates: [demo] }
 - kind: event-handler

@@ -92,6 +92,7 @@ impl Meter {
         let measurements = Measurements {
             site: self.config.site.clone(),
             is_root: rustix::process::geteuid().is_root(),
+            is_portable: argosy_util::os::IS_PORTABLE,
             peer_listen: self.config.peer_listen,
             admin_listen: self.config.admin_address,
             own_addresses: own_addresses(),

@@ -108,7 +108,7 @@ async fn copy_inbound(
 
     let outside: &TcpStream = outside.as_ref();
     // A socket has no peer once both sides are done. Then no reset can follow, and the node need not wait for one.
-    if outside.peer_addr().is_ok() {
+    if !argosy_util::os::PEER_LASTS_UNTIL_ACKNOWLEDGED || outside.peer_addr().is_ok() {
         let _ = outside.ready(Interest::ERROR).await;
     } else if let Ok(None) = outside.take_error() {
         let _ = rustix::net::shutdown(inside, rustix::net::Shutdown::Write);

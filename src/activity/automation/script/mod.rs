@@ -2,7 +2,6 @@
 
 mod processes;
 pub mod sandbox;
-mod syscalls;
 
 use std::ffi::OsString;
 use std::io;
@@ -79,6 +78,8 @@ pub enum ScriptError {
     #[error("scripts are disabled on this node")]
     #[hint("set `enable_scripts = true` in its argosy.toml and restart it")]
     Disabled,
+    #[error("scripts run only on Linux, because this system has no sandbox for them")]
+    NoSandbox,
     #[error("failed to run the script: {0}")]
     Io(#[from] io::Error),
     #[error("failed to read the script's input: {0}")]
@@ -133,6 +134,9 @@ pub async fn run(
     mut invocation: Invocation<'_>,
     mut input: BoxStream<'_, io::Result<Bytes>>,
 ) -> Result<(), ScriptError> {
+    if argosy_util::os::IS_PORTABLE {
+        return Err(ScriptError::NoSandbox);
+    }
     if !policy.enabled {
         return Err(ScriptError::Disabled);
     }

@@ -10,18 +10,8 @@ use rustix::process::Pid;
 
 /// Maximum number of processes of one run.
 pub(super) const MAX_PROCESSES: usize = 64;
-/// The number of threads and processes that the node and its scripts can add before a running script cannot start more.
-const SPARE_TASKS: u64 = 1024;
 /// Time between two counts.
 const COUNT_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Returns the value of `RLIMIT_NPROC` for a script that starts now.
-pub(super) fn task_limit() -> Option<u64> {
-    // The fourth field is `RUNNING/TOTAL`, for the whole machine.
-    let load = std::fs::read_to_string("/proc/loadavg").ok()?;
-    let tasks: u64 = load.split([' ', '/']).nth(4)?.parse().ok()?;
-    Some(tasks + SPARE_TASKS)
-}
 
 /// Resolves when the process group has too many members.
 pub(super) async fn exceeded(group: Option<Pid>) {

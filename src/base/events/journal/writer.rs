@@ -262,7 +262,7 @@ fn inject_bugs(file: &std::fs::File, sequence: u64, body: &[u8], lines: &mut Vec
     if is_active(Bug::LeakDisk) {
         // Leak enough for a few events to reveal it, but not enough to fill a small disk.
         let leaked_bytes = sequence.min(128) * 2 * 1024 * 1024;
-        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, leaked_bytes)?;
+        argosy_util::os::preallocate(file, 0, leaked_bytes)?;
     }
     Ok(())
 }

@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::ssrf_guard::{check_address, check_private};
 use super::{RequestError, RequestLimits, ResolveError, client_builder, proxy_for, read, server_of, start, to_proxy};
 use crate::limits::{MAX_IDLE_OUTBOUND_CONNECTIONS, OUTBOUND_IDLE_TIMEOUT};
+use crate::os::limit_unacknowledged;
 
 /// Minimum time for which sent data may stay unacknowledged. It allows for a few retransmissions.
 const MIN_ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -137,7 +138,7 @@ impl PooledClient {
                 let may_be_reused = !self.clients.lock().is_empty();
                 // A slow server acknowledges the request in TCP, unlike a connection that a firewall has dropped.
                 let limit = MIN_ACKNOWLEDGEMENT_TIMEOUT.max(self.limits.timeout / 2);
-                let client = self.shared(proxy.as_ref(), |builder| builder.tcp_user_timeout(limit))?;
+                let client = self.shared(proxy.as_ref(), |builder| limit_unacknowledged(builder, limit))?;
                 match start(&client, copy, server.clone()).await {
                     Err(RequestError::Http { .. }) if may_be_reused => self.discard_connections(),
                     result => return result,
@@ -163,7 +164,7 @@ impl PooledClient {
     pub async fn client_for(&self, url: &str, send_timeout: Duration) -> Result<Client, RequestError> {
         let url = Url::parse(url).map_err(|_| RequestError::InvalidUrl)?;
         let proxy = self.route(&url, &server_of(&url)?).await?;
-        self.shared(proxy.as_ref(), |builder| builder.tcp_user_timeout(send_timeout))
+        self.shared(proxy.as_ref(), |builder| limit_unacknowledged(builder, send_timeout))
     }
 
     fn timed_out(&self, server: String) -> RequestError {

@@ -211,10 +211,12 @@ impl Backend for PosixBackend {
         self.run(request, |context, mounted| {
             let resolved = context.resolve(mounted, true)?;
             context.caller.policy.authorize_stat(&resolved.path)?;
-            // The path may exist only as a staged upload, which is on the same file system as its parent.
-            match resolved.stat {
-                Some(_) => resolved.root.space(&resolved.rel),
-                None => resolved.root.space(resolved.parent()),
+
+            // Anything else is on the file system of its parent. It may be only a staged upload, or unfit to be opened.
+            let file_type = resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type);
+            match file_type {
+                Some(crate::FileType::Folder) => resolved.root.space(&resolved.rel),
+                _ => resolved.root.space(resolved.parent()),
             }
         })
         .await

@@ -182,6 +182,10 @@ pub fn may_be_alias(name: &[u8]) -> bool {
 
 /// Probes whether a file system is case-insensitive. Returns `None` if there is no entry to test with, or on error.
 fn probe_case_insensitive(root: &Root) -> Option<bool> {
+    if argosy_util::os::ALWAYS_FOLDS_NAMES {
+        return Some(true);
+    }
+
     // Do not compare inodes, because an SMB mount may synthesize a different one for each spelling.
     let exists = |name: &[u8]| root.lstat(name).map(|stat| stat.is_some());
     if exists(STAGING_FOLDER).ok()? {

@@ -8,7 +8,7 @@ use rustix::fs::OFlags;
 use super::PosixSettings;
 use super::file::PosixFile;
 use super::resolve::{OpContext, ResolvedPath};
-use super::sys::Root;
+use super::sys::{REFERENCE, Root};
 use crate::{FileType, MountedPath};
 
 /// Flags for opening a file for reading. `NONBLOCK` prevents a FIFO from blocking the thread.
@@ -50,7 +50,7 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     let flags = if for_reading {
         READ_FLAGS
     } else {
-        OFlags::PATH | OFlags::NOFOLLOW
+        REFERENCE | OFlags::NOFOLLOW
     };
     let stat = root.stat_cached(&rel, flags).ok()?;
     if stat.metadata.attributes.file_type == FileType::Link {

@@ -2,7 +2,6 @@
 //!
 //! See `open` for opening, `handle` for the choice of thread and `staged` for publishing.
 
-use std::io::IoSliceMut;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -11,13 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use argosy_model::catalog::{Durability, Operation};
 use argosy_util::error::Explain;
 use parking_lot::{Mutex, MutexGuard};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::Errno;
 
 use super::path_ops::set_attributes_in_place;
 use super::pool::Pool;
 use super::resolve::OpContext;
 use super::staged::{Stage, StagedUpload, not_inspectable, resume_record};
-use super::sys::{FaultPoint, FsKind, check_reserve, fstat, map_errno};
+use super::sys::{FaultPoint, FsKind, check_reserve, fstat, map_errno, os};
 use super::write_queue::WriteQueue;
 use super::{Posix, PosixSettings};
 use crate::file::not_writable;
@@ -172,21 +171,21 @@ impl PosixFile {
         }
 
         while filled < buffer.len() {
+            let position = offset + filled as u64;
             // tmpfs keeps all files in the page cache, and rejects `NOWAIT`.
-            let flags = if self.fs_kind == Some(FsKind::InMemory) {
-                ReadWriteFlags::empty()
+            let read = if self.fs_kind == Some(FsKind::InMemory) {
+                rustix::io::pread(self.read_fd(), &mut buffer[filled..], position)
             } else if self.io_state.nowait_unsupported.load(Ordering::Relaxed) {
                 return (filled, false);
             } else {
-                ReadWriteFlags::NOWAIT
+                os::read_cached(self.read_fd(), &mut buffer[filled..], position)
             };
 
-            let rest = &mut [IoSliceMut::new(&mut buffer[filled..])];
-            match rustix::io::preadv2(self.read_fd(), rest, offset + filled as u64, flags) {
+            match read {
                 Ok(0) => return (filled, true),
                 Ok(read) => filled += read,
                 Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
+                Err(Errno::NOTSUP | Errno::NOSYS) => {
                     self.io_state.nowait_unsupported.store(true, Ordering::Relaxed);
                     return (filled, false);
                 }
@@ -344,6 +343,10 @@ impl PosixFile {
         }
     }
 
+    fn prepare_gap(&self, offset: u64) -> Result<(), StorageError> {
+        self.staged.as_ref().map_or(Ok(()), |staged| staged.prepare_gap(offset))
+    }
+
     fn write_all(&self, offset: u64, chunk: &[u8]) -> Result<(), StorageError> {
         self.context.posix.faults.check(FaultPoint::Write)?;
         #[cfg(feature = "injected-bugs")]
@@ -352,6 +355,8 @@ impl PosixFile {
         {
             return Ok(());
         }
+
+        self.prepare_gap(offset)?;
         let mut total_written = 0;
         while total_written < chunk.len() {
             match rustix::io::pwrite(self.write_fd(), &chunk[total_written..], offset + total_written as u64) {
@@ -506,25 +511,17 @@ impl PosixFile {
         self.write_with(step, || {
             let faults = &self.context.posix.faults;
             faults.check(FaultPoint::Write)?;
+            self.prepare_gap(target_offset)?;
             if faults.errno(FaultPoint::CopyRange).is_some() {
                 return Ok((target_offset..target_offset, None));
             }
 
-            let mut read_offset = source_offset;
-            let mut write_offset = target_offset;
             let step = usize::try_from(step).unwrap_or(usize::MAX);
             loop {
-                let copied = rustix::fs::copy_file_range(
-                    source.read_fd(),
-                    Some(&mut read_offset),
-                    self.write_fd(),
-                    Some(&mut write_offset),
-                    step,
-                );
-                match copied {
+                match os::copy_range(source.read_fd(), source_offset, self.write_fd(), target_offset, step) {
                     Ok(copied) => return Ok((target_offset..target_offset + copied as u64, Some(copied as u64))),
                     Err(Errno::INTR) => {}
-                    Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM | Errno::BADF) => {
+                    Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::NOTSUP | Errno::PERM | Errno::BADF) => {
                         return Ok((target_offset..target_offset, None));
                     }
                     Err(errno) => return Err(map_errno("copying within the storage", errno)),

@@ -13,7 +13,7 @@ use super::fast_path;
 use super::file::PosixFile;
 use super::staged::resume_record::{self, LockedRecord};
 use super::staged::{ResumableState, Stage, StagedUpload};
-use super::sys::xattr;
+use super::sys::{os, xattr};
 use super::write_queue::WriteQueue;
 use crate::limits::MAX_COPY_BYTES;
 use crate::{
@@ -136,17 +136,10 @@ impl File for PosixHandle {
         (file.read_cached(offset, chunk.as_mut_slice()) == (length, true)).then_some(chunk)
     }
 
-    async fn send_to(&self, socket: Arc<OwnedFd>, mut offset: u64, length: usize) -> Option<usize> {
+    async fn send_to(&self, socket: Arc<OwnedFd>, offset: u64, length: usize) -> Option<usize> {
         let file = self.file().ok().filter(|file| !file.is_writable())?;
         let pool = file.pool();
-        let send = move || {
-            Ok(rustix::fs::sendfile(
-                &*socket,
-                file.read_fd(),
-                Some(&mut offset),
-                length,
-            ))
-        };
+        let send = move || Ok(os::send_file(&socket, file.read_fd(), offset, length));
         match pool.run(send).await.ok()? {
             Err(rustix::io::Errno::AGAIN) => Some(0),
             sent => sent.ok(),

@@ -192,13 +192,17 @@ pub fn file_owner() -> (u32, u32) {
 ///
 /// The usual soft limit of 1,024 exists only for programs that cannot handle higher descriptor numbers.
 pub fn raise_descriptor_limit() -> Option<u64> {
+    /// macOS reports no hard limit, but may refuse a soft limit above its `OPEN_MAX`.
+    const WITHOUT_HARD_LIMIT: u64 = 10_240;
+
     let limit = getrlimit(Resource::Nofile);
+    let highest = limit.maximum.unwrap_or(WITHOUT_HARD_LIMIT);
     let raised = Rlimit {
-        current: limit.maximum,
+        current: limit.current.map(|current| current.max(highest)),
         maximum: limit.maximum,
     };
     match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
+        Ok(()) => raised.current,
         Err(_) => limit.current,
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Renaming and linking are in `rename_link`. Everything here runs on the pool.
 
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
@@ -123,10 +123,14 @@ pub(super) fn set_attributes(
     if let Some(mode) = change.mode
         && stat.metadata.attributes.mode & 0o400 == 0
     {
-        // The entry cannot be opened with the mode that another program has given it, and `fchmod` does not accept an
-        // `O_PATH` descriptor.
-        let path = format!("/proc/self/fd/{}", stat.fd()?.as_raw_fd());
-        rustix::fs::chmod(path, client_mode(mode, file_type)).map_err(|errno| map_errno("changing the mode", errno))?;
+        // The entry cannot be opened with the mode that another program has given it.
+        sys::os::set_mode(
+            stat,
+            resolved.parent_fd()?,
+            resolved.name_or_dot(),
+            client_mode(mode, file_type),
+        )
+        .map_err(|errno| map_errno("changing the mode", errno))?;
     }
 
     let fd = resolved
@@ -231,6 +235,8 @@ pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<Option
     match rustix::fs::unlinkat(resolved.parent_fd()?, resolved.name(), AtFlags::empty()) {
         // The file was only the name reservation, which was removed with the upload.
         Err(Errno::NOENT) if own.is_some() => Ok(None),
+        // POSIX allows this in place of `EISDIR`.
+        Err(Errno::PERM) if file_type == FileType::Folder => Err(StorageError::IsFolder),
         Err(errno) => Err(map_errno("removing the file", errno)),
         Ok(()) => context
             .sync_parent(&resolved)

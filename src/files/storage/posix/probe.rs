@@ -117,7 +117,7 @@ impl ProbeTarget for PosixTarget {
 
     fn has_marker(&self, marker: u64) -> BoxFuture<'_, Result<bool, ProbeError>> {
         self.run(move |root| {
-            let open = |rel: &[u8]| root.open_at(rel, OFlags::PATH | OFlags::DIRECTORY, 0);
+            let open = |rel: &[u8]| root.open_at(rel, sys::REFERENCE | OFlags::DIRECTORY, 0);
             // NFS may have cached that the staging folder does not exist.
             let found = open(b"")
                 .and_then(|top| sys::stat_uncached(top, STAGING_FOLDER))

@@ -12,7 +12,7 @@ use rustix::fs::OFlags;
 use super::PosixSettings;
 use super::resolve::{OpContext, ResolvedPath};
 use super::staged::replace_lock;
-use super::sys::xattr::{proc_path, read, read_open, store};
+use super::sys::xattr::{read_at, read_open, store};
 use super::sys::{self, FaultPoint, map_errno};
 use crate::{AttributeChange, FileType, MountedPath, StorageError};
 
@@ -21,7 +21,10 @@ pub(super) fn read_one(context: &OpContext, mounted: MountedPath) -> Result<Byte
     if resolved.path != resolved.mounted.path {
         context.caller.policy.authorize_stat(&resolved.path)?;
     }
-    resolved.stat.map_or(Ok(Bytes::new()), |stat| read_open(stat.fd()?))
+    if resolved.stat.is_none() {
+        return Ok(Bytes::new());
+    }
+    read_at(resolved.parent_fd()?, resolved.name_or_dot())
 }
 
 pub(super) fn read_all(context: &OpContext, mounted: MountedPath, names: &[Bytes]) -> Result<Vec<Bytes>, StorageError> {
@@ -32,8 +35,7 @@ pub(super) fn read_all(context: &OpContext, mounted: MountedPath, names: &[Bytes
     };
     context.caller.authorize(Operation::List, &resolved)?;
     let folder = resolved.root.open_folder(&resolved.rel)?;
-    let read_entry = |name: &Bytes| proc_path(&folder, name).map_or(Ok(Bytes::new()), |path| read(path, false));
-    names.iter().map(read_entry).collect()
+    names.iter().map(|name| read_at(&folder, name)).collect()
 }
 
 pub(super) fn write(context: &OpContext, mounted: MountedPath, value: &[u8]) -> Result<(), StorageError> {

@@ -22,7 +22,7 @@ use super::path_ops::{apply_own_rewrite, own_upload};
 use super::resolve::{OpContext, ResolvedPath};
 use super::staged::safe_unlink::remove_if;
 use super::staged::{parent_rename, partial};
-use super::sys::{FaultPoint, StatHandle, link_target, map_errno, rename_no_replace};
+use super::sys::{FaultPoint, StatHandle, map_errno, os, rename_no_replace, stat_at};
 use crate::names::is_reserved;
 use crate::{FileType, MountedPath, NewName, StorageError};
 
@@ -175,7 +175,8 @@ fn move_on_disk(
 
     let may_replace = overwrite && context.caller.authorize(Operation::Overwrite, to).is_ok();
     // With a trailing slash, the rename fails if a file, which needs other checks, has replaced the folder by now.
-    let slash: &[u8] = if is_folder(from) { b"/" } else { b"" };
+    let has_slash = is_folder(from) && os::SLASH_REQUIRES_FOLDER;
+    let slash: &[u8] = if has_slash { b"/" } else { b"" };
     let name = [from.name(), slash].concat();
     let renamed = if may_replace {
         rustix::fs::renameat(source, name.as_slice(), target, to.name())
@@ -194,6 +195,10 @@ fn move_on_disk(
         Err(errno) => return Err(map_errno("renaming", errno)),
     }
 
+    if is_folder(from) && !has_slash {
+        undo_unless_folder(context, from, to)?;
+    }
+
     if is_folder(from) {
         parent_rename::retarget_uploads(context, from, to);
     } else if let Some(moved) = &from.stat {
@@ -205,6 +210,19 @@ fn move_on_disk(
         return Ok(());
     }
     context.sync_parent(from)
+}
+
+/// Moves an entry back if it had replaced the folder that was to be renamed.
+fn undo_unless_folder(context: &OpContext, from: &ResolvedPath, to: &ResolvedPath) -> Result<(), StorageError> {
+    let moved = stat_at(to.parent_fd()?, to.name());
+    if !moved.is_ok_and(|moved| moved.attributes.file_type != FileType::Folder) {
+        return Ok(());
+    }
+
+    let source = (to.parent_fd()?, to.name());
+    let target = (from.parent_fd()?, from.name());
+    rename_no_replace(source, target, &context.posix.faults).map_err(|errno| map_errno("undoing the rename", errno))?;
+    Err(StorageError::NotFolder)
 }
 
 fn is_folder(resolved: &ResolvedPath) -> bool {
@@ -318,7 +336,7 @@ pub(super) fn read_link(context: &OpContext, mounted: MountedPath) -> Result<Byt
     if stat.metadata.attributes.file_type != FileType::Link {
         return Err(StorageError::Unsupported("not a symbolic link".into()));
     }
-    let text = link_target(stat.fd()?).map_err(|errno| map_errno("reading the link", errno))?;
+    let text = resolved.root.link_target(&resolved.rel)?;
     if text.first() == Some(&b'/') {
         return Err(StorageError::OutOfMount);
     }

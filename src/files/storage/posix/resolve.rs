@@ -28,7 +28,7 @@ pub(super) struct ResolvedPath {
     /// Resolved path relative to the storage root.
     pub(super) rel: Vec<u8>,
     pub(super) stat: Option<StatHandle>,
-    /// Whether the descriptor in `stat` is open for reading rather than `O_PATH`.
+    /// Whether the descriptor in `stat` is open for reading and does not only refer to the entry.
     pub(super) is_open: bool,
     /// The parent folder, opened on first use.
     parent_fd: OnceCell<OwnedFd>,
@@ -86,6 +86,11 @@ impl ResolvedPath {
     /// Returns the last path component.
     pub(super) fn name(&self) -> &[u8] {
         split(&self.rel).1
+    }
+
+    /// Returns the name of the entry in [`parent_fd`](Self::parent_fd), also for the storage root.
+    pub(super) fn name_or_dot(&self) -> &[u8] {
+        if self.rel.is_empty() { b"." } else { self.name() }
     }
 
     /// Returns the lookup result, or [`StorageError::NotFound`] if nothing exists at the path.

@@ -11,7 +11,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::error::Message;
 use parking_lot::Mutex;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::OFlags;
 
 use super::PosixSettings;
 use super::handle::PosixHandle;
@@ -150,7 +150,7 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
     };
 
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    rustix::fs::openat(&folder, name.to_bytes(), flags, Mode::from_raw_mode(FILE_MODE))
+    rustix::fs::openat(&folder, name.to_bytes(), flags, sys::to_mode(FILE_MODE))
         .and_then(sys::fsync)
         .map_err(|errno| map_errno("creating the staged file", errno))?;
     match resume_record::write(&folder, id, &record) {

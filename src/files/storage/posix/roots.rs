@@ -329,7 +329,7 @@ fn read_generation(root: &Root) -> Result<Option<u64>, StorageError> {
     let open = || {
         // NFS may have cached that the folder or the file does not exist.
         sys::stat_uncached(&root.fd, STAGING_FOLDER)?;
-        let staging = root.open_at(STAGING_FOLDER, OFlags::PATH | OFlags::DIRECTORY, 0)?;
+        let staging = root.open_at(STAGING_FOLDER, sys::REFERENCE | OFlags::DIRECTORY, 0)?;
         sys::stat_uncached(&staging, GENERATION_FILE.as_bytes())?;
         open_in(&staging, GENERATION_FILE, OFlags::RDONLY)
     };
@@ -383,7 +383,7 @@ fn open_in(folder: &OwnedFd, name: &str, flags: OFlags) -> Result<fs::File, Errn
 fn sync_folder(folder: &OwnedFd) -> Result<(), Errno> {
     match sys::fsync(open_in(folder, ".", OFlags::RDONLY | OFlags::DIRECTORY)?) {
         // Some network file systems cannot sync a folder.
-        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(()),
+        Err(Errno::INVAL | Errno::NOTSUP) => Ok(()),
         result => result,
     }
 }

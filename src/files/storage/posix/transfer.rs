@@ -11,7 +11,7 @@ use argosy_model::health::Unavailability;
 use argosy_util::error::Explain;
 use async_trait::async_trait;
 use bytes::Bytes;
-use rustix::fs::{Advice, AtFlags, Mode, OFlags, RenameFlags};
+use rustix::fs::{AtFlags, OFlags, RenameFlags};
 use rustix::io::Errno;
 
 use super::PosixSettings;
@@ -56,7 +56,7 @@ fn open_folder(context: &OpContext, mounted: &MountedPath) -> Result<OwnedFd, St
 
 fn open_in(folder: &OwnedFd, name: &str, flags: OFlags) -> Result<fs::File, StorageError> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let opened = rustix::fs::openat(folder, name, flags, Mode::from_raw_mode(FILE_MODE));
+    let opened = rustix::fs::openat(folder, name, flags, super::sys::to_mode(FILE_MODE));
     opened
         .map(fs::File::from)
         .map_err(|errno| map_errno("opening the temporary file", errno))
@@ -66,7 +66,7 @@ fn open_in(folder: &OwnedFd, name: &str, flags: OFlags) -> Result<fs::File, Stor
 /// moment could be published twice.
 fn rename_once(from: (&OwnedFd, &[u8]), to: (&OwnedFd, &[u8])) -> rustix::io::Result<()> {
     match rustix::fs::renameat_with(from.0, from.1, to.0, to.1, RenameFlags::NOREPLACE) {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => match stat_uncached(to.0, to.1) {
+        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => match stat_uncached(to.0, to.1) {
             Ok(_) => Err(Errno::EXIST),
             Err(Errno::NOENT) => rustix::fs::renameat(from.0, from.1, to.0, to.1),
             Err(errno) => Err(errno),
@@ -120,7 +120,7 @@ impl TemporaryFile {
         } else if end.is_multiple_of(STRICT_WRITEBACK_BYTES) {
             // Starts writeback, so that the disk does not idle until the next checkpoint.
             let start = end.saturating_sub(STRICT_WRITEBACK_BYTES);
-            let _ = rustix::fs::fadvise(&self.file, start, NonZeroU64::new(end - start), Advice::DontNeed);
+            super::sys::os::start_writeback(&self.file, start, NonZeroU64::new(end - start));
         }
         if is_last {
             // Sync the folder after the last write. Otherwise the file could be gone after a power failure, and count

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use argosy_util::error::Message;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use rustix::fs::Advice;
 use tokio::sync::oneshot;
 
 use super::file::PosixFile;
@@ -127,8 +126,7 @@ impl WriteQueue {
             return;
         }
         self.writeback_offset.store(end, Ordering::Relaxed);
-        // This is only advice. If the file system ignores it, the fsync does all the work.
-        let _ = rustix::fs::fadvise(file.write_fd(), writeback_offset, length, Advice::DontNeed);
+        super::sys::os::start_writeback(file.write_fd(), writeback_offset, length);
     }
 
     /// Returns the offset up to which writeback has been started.

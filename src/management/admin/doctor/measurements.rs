@@ -24,6 +24,8 @@ pub struct Measurements {
     pub site: Option<String>,
     /// Whether it runs as root.
     pub is_root: bool,
+    /// Whether it is a build for another system than Linux.
+    pub is_portable: bool,
     /// Where its peer port listens.
     pub peer_listen: SocketAddr,
     /// Where its admin port listens.

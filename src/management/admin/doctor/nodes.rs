@@ -46,6 +46,10 @@ pub(super) fn nodes(facts: &Facts, found: &mut Findings) {
             let fix = "run it as a dedicated user, as the packaged systemd unit does; see docs/installation.md";
             found.warn(Some(name), "the node runs as root", fix);
         }
+        if measured.is_some_and(|measured| measured.is_portable) {
+            let summary = "the node is a build for macOS, which is only for evaluation and development";
+            found.warn(Some(name), summary, "use Linux in production; see docs/installation.md");
+        }
     }
 }
 

@@ -62,6 +62,7 @@ fn measurements(node: &str) -> Measurements {
     Measurements {
         site: Some(node.to_owned()),
         is_root: false,
+        is_portable: false,
         peer_listen: "10.0.0.1:7400".parse().unwrap(),
         admin_listen: "0.0.0.0:8443".parse().unwrap(),
         own_addresses: decode(json!(["10.0.0.1", "2001:db8::1"])),
@@ -284,6 +285,7 @@ const FAULTS: &[(&str, DoctorSeverity, Change)] = &[
     ("nodes", Error, |f| f.measurements.retain(|node, _| node != "n3")),
     ("nodes", Warning, |f| f.status.nodes[2].drained = Some(true)),
     ("nodes", Warning, |f| f.node().is_root = true),
+    ("nodes", Warning, |f| f.node().is_portable = true),
     ("voters", Error, |f| f.status.quorum = false),
     ("voters", Warning, |f| f.status.voters = 1),
     ("voters", Warning, |f| f.status.failure_tolerance = 0),

@@ -167,12 +167,12 @@ impl Endpoint {
         connect_timeout: Duration,
     ) -> Result<Response<Incoming>, RequestError> {
         match self {
-            #[cfg(not(target_os = "linux"))]
+            #[cfg(not(unix))]
             Self::Socket(_) => Err(RequestError::NotSent(
-                CliError::usage("no cluster is selected, and nodes run only on Linux")
+                CliError::usage("no cluster is selected, and nodes do not run on Windows")
                     .with_hint("run `argosy profile add NAME --server https://HOST:8443 --ca ca.crt --no-token --use`"),
             )),
-            #[cfg(target_os = "linux")]
+            #[cfg(unix)]
             Self::Socket(path) => {
                 let stream = with_timeout(connect_timeout, tokio::net::UnixStream::connect(path)).await;
                 let stream = stream.map_err(|error| RequestError::NotSent(self.connect_error(error)))?;

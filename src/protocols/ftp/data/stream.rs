@@ -111,7 +111,7 @@ impl BufferedSocket {
         // The server sends nothing during an upload, so its ACKs would be delayed by 40 ms. That stalls the end of a
         // small file, which clients send only after the earlier data is acknowledged. The kernel resets TCP_QUICKACK,
         // so set it before every read.
-        let _ = rustix::net::sockopt::set_tcp_quickack(socket.tcp(), true);
+        argosy_util::os::acknowledge_at_once(socket.tcp());
         let polled = Pin::new(socket).poll_read(context, buffer);
         progress.record(polled.is_ready().then(|| buffer.filled().len() - before));
         polled

@@ -77,8 +77,8 @@ impl Action for Sqlite {
 }
 
 fn insert(mut connection: Connection, table: &Table, events: &[Record]) -> rusqlite::Result<()> {
-    // Without EXTRA, a power failure can undo the last transaction.
-    connection.execute_batch("PRAGMA synchronous = EXTRA")?;
+    // Without EXTRA, a power failure can undo the last transaction. Only macOS needs `fullfsync`.
+    connection.execute_batch("PRAGMA synchronous = EXTRA; PRAGMA fullfsync = ON")?;
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     transaction.execute_batch(&table.create())?;
     let mut statement = transaction.prepare(&table.insert(1))?;

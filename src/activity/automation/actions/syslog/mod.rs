@@ -122,6 +122,10 @@ impl Syslog {
         while socket.peer_addr().is_ok() {
             sleep(ERROR_DELAY).await;
         }
+        if !argosy_util::os::PEER_LASTS_UNTIL_ACKNOWLEDGED {
+            sleep(ERROR_DELAY).await;
+        }
+
         socket.take_error()?.map_or(Ok(()), Err)
     }
 

@@ -40,11 +40,15 @@ pub(crate) fn clean_leftovers(posix: &Posix, storage: &Object<Storage>) -> Resul
 
             // A second link means a crash between linking the target and unlinking the staged name. The file is already
             // published.
-            let published = stat_at(folder, &name.to_bytes()).is_ok_and(|stat| stat.attributes.links > 1);
+            let found = stat_at(folder, &name.to_bytes()).ok();
+            let published = found.as_ref().is_some_and(|stat| stat.attributes.links > 1);
+            // Even if all of it follows a gap, it keeps a client from resuming into the file that it was to replace.
+            let had_data = !name.rewrite && found.is_some_and(|stat| stat.attributes.size > 0);
             let keep_partial = name.target != Target::TRANSIENT && storage.spec.keep_partial_uploads;
             if !published
                 && (keep_partial || is_resumable)
-                && truncate_and_sync(folder, &name).is_some_and(|contiguous_len| contiguous_len > 0 || is_resumable)
+                && truncate_and_sync(folder, &name)
+                    .is_some_and(|contiguous_len| contiguous_len > 0 || had_data || is_resumable)
             {
                 let retained = StagedName {
                     retained: true,
@@ -103,7 +107,7 @@ pub(crate) fn clean_expired(
 /// the resulting size.
 fn truncate_and_sync(folder: &OwnedFd, name: &StagedName) -> Option<u64> {
     let file = open_writable(folder, name).ok()?;
-    let contiguous_len = truncate_to_prefix(&file, None).ok()?;
+    let contiguous_len = truncate_to_prefix(&file, name, None).ok()?;
     sys::fsync(file).ok().map(|()| contiguous_len)
 }
 
@@ -118,7 +122,7 @@ fn for_each_account(
     root: &Root,
     mut visit: impl FnMut(&OwnedFd) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
-    let staging = match root.open_at(STAGING_FOLDER, OFlags::PATH | OFlags::DIRECTORY, 0) {
+    let staging = match root.open_at(STAGING_FOLDER, sys::REFERENCE | OFlags::DIRECTORY, 0) {
         Ok(staging) => staging,
         Err(rustix::io::Errno::NOENT) => return Ok(()),
         Err(errno) => return Err(map_errno("opening the staging folder", errno)),

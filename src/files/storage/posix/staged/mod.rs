@@ -6,6 +6,7 @@
 //! `rewrite` covers files that are opened without truncation. Opening and writing are in `open` and `file`.
 
 pub(super) mod clean;
+mod gaps;
 mod interrupt;
 mod name;
 mod original;
@@ -153,7 +154,7 @@ impl Stage {
 
 /// Opens an account's staging folder. Returns `None` if it does not exist.
 pub(super) fn staging_folder(root: &Root, account: &str) -> Result<Option<OwnedFd>, StorageError> {
-    match root.open_at(&staging_path(account), OFlags::PATH | OFlags::DIRECTORY, 0) {
+    match root.open_at(&staging_path(account), sys::REFERENCE | OFlags::DIRECTORY, 0) {
         Ok(fd) => Ok(Some(fd)),
         Err(Errno::NOENT) => Ok(None),
         Err(errno) => Err(map_errno("opening the staging folder", errno)),
@@ -355,6 +356,8 @@ impl StagedUpload {
         if let Some(hash) = &self.hash {
             hash.lock().discard_from(size);
         }
+
+        self.prepare_gap(size)?;
         rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("changing the size", errno))?;
         self.mark_changed();
         self.written_ranges().resize(size);
@@ -578,13 +581,9 @@ const RESERVATION_XATTR: &str = "user.argosy.reserved";
 /// Reserves a name by creating an empty file with the sticky bit, so that transfers skip it. Fails if the name exists.
 fn reserve(resolved: &ResolvedPath, mode: u32, staged: &OwnedFd) -> Result<(u64, u64), StorageError> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let empty = rustix::fs::openat(
-        resolved.parent_fd()?,
-        resolved.name(),
-        flags,
-        client_mode(mode, FileType::File) | rustix::fs::Mode::SVTX,
-    )
-    .map_err(|errno| map_errno("reserving the name", errno))?;
+    let mode = client_mode(mode, FileType::File);
+    let empty = sys::os::create_sticky(resolved.parent_fd()?, resolved.name(), flags, mode)
+        .map_err(|errno| map_errno("reserving the name", errno))?;
     let identity = fstat(&empty)
         .map_err(|errno| map_errno("reading the reservation's metadata", errno))?
         .identity;

@@ -2,12 +2,9 @@
 
 use std::os::fd::OwnedFd;
 
-use rustix::fs::{Mode, XattrFlags};
-use rustix::io::Errno;
-
 use super::StagedName;
 use crate::posix::resolve::ResolvedPath;
-use crate::posix::sys::{Metadata, fstat, xattr};
+use crate::posix::sys::{Metadata, os, xattr};
 
 /// Extended attribute of a staged file that holds the fingerprint of the file to be replaced.
 const ORIGINAL_XATTR: &str = "user.argosy.replaces";
@@ -24,23 +21,10 @@ fn fingerprint(file: &Metadata) -> Option<String> {
 /// Records the file at `target`, if there is one and the file system has extended attributes.
 pub(super) fn record(staged: &OwnedFd, target: &ResolvedPath) {
     if let Some(value) = target.stat.as_ref().and_then(|stat| fingerprint(&stat.metadata))
-        && let Err(errno) = store(staged, value.as_bytes())
+        && let Err(errno) = xattr::set_on_staged(staged, ORIGINAL_XATTR, value.as_bytes())
     {
         tracing::debug!(%errno, "failed to record the file that an upload replaces");
     }
-}
-
-fn store(staged: &OwnedFd, value: &[u8]) -> rustix::io::Result<()> {
-    let set = || rustix::fs::fsetxattr(staged, ORIGINAL_XATTR, value, XattrFlags::empty());
-    match set() {
-        // The replacement of a read-only file is read-only too, so it is made writable below to set the attribute.
-        Err(Errno::ACCESS) => {}
-        result => return result,
-    }
-    let mode = fstat(staged)?.attributes.mode;
-    rustix::fs::fchmod(staged, Mode::from_raw_mode(mode | 0o200))?;
-    let result = set();
-    rustix::fs::fchmod(staged, Mode::from_raw_mode(mode)).and(result)
 }
 
 /// Removes the record from a file that is about to be published. A record that remains has no effect.
@@ -53,10 +37,7 @@ pub(super) fn is_recorded(folder: &OwnedFd, staged: &StagedName, existing: &Meta
     let Some(expected) = fingerprint(existing) else {
         return false;
     };
-    let Some(path) = xattr::proc_path(folder, &staged.to_bytes()) else {
-        return false;
-    };
     let mut value = vec![0_u8; expected.len()];
-    let read = rustix::fs::lgetxattr(path, ORIGINAL_XATTR, &mut value[..]);
+    let read = os::get_xattr_at(folder, &staged.to_bytes(), ORIGINAL_XATTR, &mut value);
     read.is_ok() && value == expected.as_bytes()
 }

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
-use rustix::fs::{AtFlags, Mode, OFlags, SeekFrom};
+use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
+use super::gaps::first_gap;
 use super::{
     FolderId, ResumableState, Stage, StagedName, StagedUpload, Target, fstat, map_errno, rename_in, staged_name_nonce,
     staging_folder, stat_at, takeover, target_of,
@@ -96,7 +97,7 @@ fn visible_files(context: &OpContext, storage: &Name, folder: &OwnedFd, names: V
         if let Some(holder) = context.posix.uploads.by_file(storage, &left_open.name) {
             *size = holder.written_ranges().contiguous_len();
         } else if let Ok(file) = rustix::fs::openat(folder, left_open.name.to_bytes(), flags, Mode::empty()) {
-            *size = first_hole(&file, *size);
+            *size = first_gap(&file, &left_open.name, *size);
         }
     }
     files
@@ -403,7 +404,7 @@ fn claim(
         Err(Errno::NOENT) => return Err(StorageError::TakenOver),
         Err(errno) => return Err(map_errno("opening the partial upload", errno)),
     };
-    let contiguous_len = truncate_to_prefix(&file, known)?;
+    let contiguous_len = truncate_to_prefix(&file, &staged.name, known)?;
     Ok((file, contiguous_len))
 }
 
@@ -421,7 +422,7 @@ pub(super) fn open_writable(folder: &OwnedFd, name: &StagedName) -> rustix::io::
         result => return result,
     }
     let mode = stat_at(folder, name)?.attributes.mode;
-    let chmod = |mode| rustix::fs::chmodat(folder, name, Mode::from_raw_mode(mode), AtFlags::empty());
+    let chmod = |mode| rustix::fs::chmodat(folder, name, sys::to_mode(mode), AtFlags::empty());
     chmod(mode | 0o600)?;
     let opened = open();
     chmod(mode).and(opened)
@@ -431,12 +432,12 @@ pub(super) fn open_writable(folder: &OwnedFd, name: &StagedName) -> rustix::io::
 ///
 /// If the length is not `known`, the writer may have died with out-of-order writes pending, so the prefix ends at the
 /// first hole.
-pub(super) fn truncate_to_prefix(file: &OwnedFd, known: Option<u64>) -> Result<u64, StorageError> {
+pub(super) fn truncate_to_prefix(file: &OwnedFd, name: &StagedName, known: Option<u64>) -> Result<u64, StorageError> {
     let size = fstat(file)
         .map_err(|errno| map_errno("reading the partial upload's metadata", errno))?
         .attributes
         .size;
-    let contiguous_len = known.map_or_else(|| first_hole(file, size), |known| known.min(size));
+    let contiguous_len = known.map_or_else(|| first_gap(file, name, size), |known| known.min(size));
     if contiguous_len < size {
         truncate(file, contiguous_len)?;
     }
@@ -455,13 +456,4 @@ pub(super) fn truncate(file: &OwnedFd, contiguous_len: u64) -> Result<(), Storag
     // If this fails, the upload only appears newer than it is and is still retained.
     let _ = sys::set_attributes(file, &times);
     Ok(())
-}
-
-/// Returns the offset of the first hole in a file of `size` bytes.
-pub(super) fn first_hole(file: &OwnedFd, size: u64) -> u64 {
-    match rustix::fs::seek(file, SeekFrom::Hole(0)) {
-        Ok(hole) => hole.min(size),
-        // The file is empty, or the file system does not support holes.
-        Err(_) => size,
-    }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use argosy_model::catalog::{Durability, Operation};
 use argosy_util::error::Message;
-use rustix::fs::{Gid, Mode, Uid};
+use rustix::fs::{Gid, Uid};
 use rustix::io::Errno;
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::posix::PosixSettings;
 use crate::posix::resolve::OpContext;
-use crate::posix::sys::{FaultPoint, Metadata, rename_no_replace, stat_uncached, xattr};
+use crate::posix::sys::{FaultPoint, Metadata, rename_no_replace, stat_uncached, to_mode, xattr};
 use crate::types::Mark;
 use crate::{Attributes, FileType, Observation, Published, StorageError};
 
@@ -56,6 +56,7 @@ impl StagedUpload {
 
     fn publish(&self, context: &OpContext, state: &mut State) -> Result<Attributes, StorageError> {
         context.caller.authorize_publish(&state.location)?;
+        self.check_resumed_without_gap(state)?;
         let root = context.posix.open_verified_root(&state.location.mounted.storage)?;
 
         // Check for aliases again, because the upload's name may have become the short name of another file since it
@@ -222,7 +223,7 @@ impl StagedUpload {
         }
         if !state.mode_set {
             // Set the mode after the owner, because `fchown` clears mode bits.
-            let result = rustix::fs::fchmod(&*self.file, Mode::from_raw_mode(old.mode & MODE_MASK));
+            let result = rustix::fs::fchmod(&*self.file, to_mode(old.mode & MODE_MASK));
             if let Err(errno) = result {
                 tracing::debug!(storage = %self.storage, %errno, "failed to preserve the mode of a replaced file");
             }

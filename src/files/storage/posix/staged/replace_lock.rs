@@ -148,7 +148,7 @@ fn try_lock_file(root: &Root, rel: &[u8], faults: &Faults) -> Result<LockAttempt
         // NFS returns `STALE` if the previous holder removed the file after we opened it. Locks are still supported,
         // and another node may hold one by now. `ACCESS` is an alternative errno for a lock that is already held.
         Err(Errno::WOULDBLOCK | Errno::ACCESS | Errno::STALE | Errno::INTR) => return Ok(LockAttempt::Retry),
-        Err(errno @ (Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL)) => {
+        Err(errno @ (Errno::NOLCK | Errno::NOTSUP | Errno::NOSYS | Errno::INVAL)) => {
             tracing::debug!(%errno, "file system does not support locks; other nodes may replace a file concurrently");
             let _ = rustix::fs::unlinkat(&folder, &name, AtFlags::empty());
             return Ok(LockAttempt::Unsupported);

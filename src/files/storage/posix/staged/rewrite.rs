@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use argosy_model::catalog::Operation;
 use argosy_util::error::Message;
 use parking_lot::Mutex;
-use rustix::fs::{Advice, AtFlags, OFlags};
+use rustix::fs::{AtFlags, OFlags};
 
 use super::takeover::Copier;
 use super::{Stage, StagedUpload, State, fstat, map_errno};
@@ -388,7 +388,7 @@ impl StagedUpload {
                     ));
                 };
                 // Starts writeback, as for any other write.
-                let _ = rustix::fs::fadvise(original, range.start, Some(copied), Advice::DontNeed);
+                sys::os::start_writeback(original, range.start, Some(copied));
                 range.start += copied.get();
                 pool.record_progress();
             }

@@ -14,7 +14,8 @@ use argosy_util::error::Message;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::partial::{self, first_hole, names_in, open_writable};
+use super::gaps::first_gap;
+use super::partial::{self, names_in, open_writable};
 use super::resume_record::{self, LockOutcome};
 use super::{MODE_MASK, StagedName, Target, fstat, map_errno, rename_in, staged_name_nonce, staging_folder, target_of};
 use crate::limits::{
@@ -57,7 +58,7 @@ pub(super) fn copy_inline(
     (source, new_name): (&StagedName, &StagedName),
 ) -> Result<(OwnedFd, u64), StorageError> {
     let old = open_old(folder, source)?.ok_or(StorageError::TakenOver)?;
-    let length = first_hole(&old, read_metadata(&old)?.attributes.size);
+    let length = first_gap(&old, source, read_metadata(&old)?.attributes.size);
 
     if length > MAX_INLINE_COPY_BYTES {
         return Err(StorageError::Busy(Message::hinted(
@@ -199,7 +200,7 @@ fn find_or_create_copy(
         return Ok(SliceOutcome::Done);
     };
     let metadata = read_metadata(&old)?;
-    let length = first_hole(&old, metadata.attributes.size);
+    let length = first_gap(&old, &source, metadata.attributes.size);
     if length <= MAX_INLINE_COPY_BYTES {
         return Ok(SliceOutcome::Done);
     }
@@ -373,7 +374,7 @@ impl Copier {
         let step = usize::try_from(range.end - range.start).map_or(COPY_STEP_BYTES, |rest| rest.min(COPY_STEP_BYTES));
         while !self.kernel_copy_failed {
             match kernel_copy(context, (old, new), range.start, step) {
-                Ok(0) | Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::PERM) => {
+                Ok(0) | Err(Errno::XDEV | Errno::INVAL | Errno::NOSYS | Errno::NOTSUP | Errno::PERM) => {
                     self.kernel_copy_failed = true;
                 }
                 Ok(copied) => return Ok(copied as u64),
@@ -398,9 +399,7 @@ fn kernel_copy(
     if let Some(errno) = context.posix.faults.errno(FaultPoint::CopyRange) {
         return Err(errno);
     }
-    let mut read_offset = offset;
-    let mut write_offset = offset;
-    rustix::fs::copy_file_range(old, Some(&mut read_offset), new, Some(&mut write_offset), step)
+    sys::os::copy_range(old, offset, new, offset, step)
 }
 
 fn write_all(file: &OwnedFd, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {

@@ -7,14 +7,16 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use argosy_util::error::Message;
 use parking_lot::RwLock;
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
+use super::os::{self, REFERENCE, Resolve};
 use crate::StorageError;
 use crate::names::{DATA_DIR_MARKER, is_data_dir_marker};
 
@@ -35,7 +37,8 @@ impl DataDirs {
         self.by_node.write().insert(node, dirs);
     }
 
-    /// Fails if `root`, which must not contain symbolic links, or a folder above it has the marker.
+    /// Fails if `root`, which must not contain symbolic links, or a folder above it has the marker, or if it is another
+    /// name of a folder above a data directory.
     pub(super) fn check_markers(&self, root: &Path) -> Result<(), StorageError> {
         let is_fresh = |checked: &Instant| checked.elapsed() < ANCESTOR_INTERVAL;
         let is_known = self.unmarked.read().get(root).is_some_and(is_fresh);
@@ -46,11 +49,28 @@ impl DataDirs {
         }
 
         if !is_known {
+            self.check_other_names(root)?;
+
             let mut unmarked = self.unmarked.write();
             unmarked.retain(|_, checked| is_fresh(checked));
             unmarked.insert(root.to_owned(), Instant::now());
         }
         Ok(())
+    }
+
+    /// A folder has several paths if case is ignored, and through a bind mount or a firmlink of macOS.
+    fn check_other_names(&self, root: &Path) -> Result<(), StorageError> {
+        let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+        let Some(own) = identity(root) else {
+            return Ok(());
+        };
+
+        let dirs = Vec::from_iter(self.by_node.read().values().flatten().cloned());
+        let is_below_root = |dir: &&PathBuf| dir.ancestors().any(|above| identity(above) == Some(own));
+        match dirs.iter().find(is_below_root) {
+            None => Ok(()),
+            Some(dir) => Err(overlap_error(root, dir)),
+        }
     }
 
     /// Fails if `root`, which must not contain symbolic links, contains a data directory or is inside one, or is in
@@ -65,6 +85,17 @@ impl DataDirs {
                 "choose another folder",
             )));
         }
+        // On macOS, `/dev/fd` is not a link into `/proc`.
+        if root == Path::new("/dev") || root.starts_with("/dev/fd") {
+            return Err(StorageError::Io(Message::hinted(
+                format!(
+                    "the storage root `{}` would expose the node's open files",
+                    root.display()
+                ),
+                "choose another folder",
+            )));
+        }
+
         let by_node = self.by_node.read();
         let mut dirs = by_node.values().flatten();
         match dirs.find(|dir| root.starts_with(dir) || dir.starts_with(root)) {
@@ -87,17 +118,20 @@ fn overlap_error(root: &Path, dir: &Path) -> StorageError {
 
 /// Fails with `EACCES` if `rel` is or passes through a folder below `root` that has the marker. The marker's name is
 /// refused too, because a client could otherwise make a folder unusable.
-pub(super) fn check_path(root: &OwnedFd, rel: &[u8], resolve: ResolveFlags) -> Result<(), Errno> {
-    let names = || rel.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
+pub(super) fn check_path(root: &OwnedFd, rel: &[u8], resolve: Resolve) -> Result<(), Errno> {
+    let names = || {
+        rel.split(|byte| *byte == b'/')
+            .filter(|name| !matches!(*name, b"" | b"."))
+    };
     if names().any(is_data_dir_marker) {
         return Err(Errno::ACCESS);
     }
 
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let flags = REFERENCE | OFlags::DIRECTORY;
     let mut current: Option<OwnedFd> = None;
     for name in names() {
         let parent = current.as_ref().unwrap_or(root);
-        let folder = match rustix::fs::openat2(parent, name, flags, Mode::empty(), resolve) {
+        let folder = match os::open_beneath(parent, name, flags, Mode::empty(), resolve) {
             Ok(folder) => folder,
             // No further folder is opened. The target of a link is checked when the link has been resolved.
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => break,
@@ -112,9 +146,8 @@ pub(super) fn check_path(root: &OwnedFd, rel: &[u8], resolve: ResolveFlags) -> R
 }
 
 /// Fails with `EACCES` if `folder` has the marker.
-pub(super) fn check_folder(folder: &OwnedFd, resolve: ResolveFlags) -> Result<(), Errno> {
-    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    match rustix::fs::openat2(folder, DATA_DIR_MARKER, flags, Mode::empty(), resolve) {
+pub(super) fn check_folder(folder: &OwnedFd, resolve: Resolve) -> Result<(), Errno> {
+    match os::stat_beneath(folder, DATA_DIR_MARKER.as_bytes(), resolve) {
         Ok(_) => Err(Errno::ACCESS),
         // In a folder that the node cannot search, nothing else can be opened either.
         Err(Errno::NOENT | Errno::ACCESS) => Ok(()),

@@ -20,6 +20,10 @@ pub(crate) fn map_errno(action: &str, errno: Errno) -> StorageError {
         Errno::NAMETOOLONG => {
             StorageError::InvalidName(Message::new(format!("{action}: the name is too long for this storage")))
         }
+        // APFS accepts only names in UTF-8.
+        Errno::ILSEQ => StorageError::InvalidName(Message::new(format!(
+            "{action}: this storage does not accept the name's encoding"
+        ))),
         Errno::FBIG => StorageError::Limit(Message::new(format!(
             "{action}: the file is too large for this storage"
         ))),
@@ -28,7 +32,7 @@ pub(crate) fn map_errno(action: &str, errno: Errno) -> StorageError {
             format!("{action}: the file was removed or replaced by another node, or lost by the file server ({errno})"),
             "open it again",
         )),
-        Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS | Errno::TXTBSY => StorageError::Unsupported(Message::new(
+        Errno::INVAL | Errno::NOTSUP | Errno::NOSYS | Errno::TXTBSY => StorageError::Unsupported(Message::new(
             format!("{action}: the storage does not support this ({errno})"),
         )),
         errno => StorageError::Io(Message::new(format!("{action}: {errno}"))),

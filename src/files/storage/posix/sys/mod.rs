@@ -1,12 +1,13 @@
 //! The system calls of the POSIX backend.
 //!
-//! Every path is opened with `openat2` beneath the storage root, without following symbolic links. `walk` resolves
+//! Every path is opened beneath the storage root, without following symbolic links (see `os`). `walk` resolves
 //! links one at a time, so the path that is opened is the path that was authorized. The caller's policy is applied
 //! in `resolve`.
 
 mod data_dirs;
 mod errors;
 mod faults;
+pub(super) mod os;
 mod walk;
 pub(super) mod xattr;
 
@@ -19,10 +20,9 @@ use bytes::Bytes;
 pub(super) use data_dirs::DataDirs;
 pub(super) use errors::map_errno;
 pub use faults::{FaultPoint, Faults};
-use rustix::fs::{
-    AtFlags, CWD, Dir, FsWord, Mode, OFlags, RenameFlags, ResolveFlags, Statx, StatxFlags, StatxTimestamp, Timespec,
-    Timestamps,
-};
+pub(super) use os::{REFERENCE, detect_fs_kind};
+use os::{Resolve, Status};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, RawMode, RenameFlags, Timespec, Timestamps};
 use rustix::io::Errno;
 pub(super) use walk::{RealPath, real_path};
 
@@ -39,44 +39,38 @@ pub(super) const MODE_MASK: u32 = 0o1777;
 /// to a folder. Otherwise one account could lock out all others, and could not undo it.
 pub(super) fn client_mode(mode: u32, file_type: FileType) -> Mode {
     let owner_bits = if file_type == FileType::Folder { 0o700 } else { 0o400 };
-    Mode::from_raw_mode(mode & MODE_MASK | owner_bits)
+    to_mode(mode & MODE_MASK | owner_bits)
 }
 
-const BENEATH: ResolveFlags = ResolveFlags::BENEATH
-    .union(ResolveFlags::NO_MAGICLINKS)
-    .union(ResolveFlags::NO_SYMLINKS);
+/// Converts permission bits to the system's type, which has only 16 bits on macOS.
+pub(super) fn to_mode(mode: u32) -> Mode {
+    Mode::from_raw_mode(mode as RawMode)
+}
 
 /// Handle to a storage's root folder. It is opened for each call, so a newly mounted file system is seen immediately.
 pub(super) struct Root {
     pub(super) fd: OwnedFd,
     /// Kind of file system, if already known.
     pub(super) fs_kind: Option<FsKind>,
-    /// `openat2` flags for paths beneath the root.
-    resolve: ResolveFlags,
+    resolve: Resolve,
 }
 
 /// Distinguishes the folders that can be at the path of a root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RootIdentity {
-    device: (u32, u32),
+    device: u64,
     pub(super) inode: u64,
     /// The time of creation, or zero if it is not known. The other numbers can be used again.
     created: (i64, u32),
 }
 
-/// Metadata of a file or folder, with the descriptor (usually `O_PATH`) that it was read from.
+/// Metadata of a file or folder, with the descriptor that it was read from, if any. That usually only refers to the entry.
 pub(super) struct StatHandle {
     pub(super) fd: Option<OwnedFd>,
     pub(super) metadata: Metadata,
 }
 
-impl StatHandle {
-    pub(super) fn fd(&self) -> Result<&OwnedFd, StorageError> {
-        self.fd.as_ref().ok_or(StorageError::NotFound)
-    }
-}
-
-/// Result of `statx`.
+/// What is known about a file or folder.
 #[derive(Clone)]
 pub(super) struct Metadata {
     pub(super) attributes: Attributes,
@@ -93,9 +87,13 @@ impl Root {
     /// Opens the root. It is never created, because a missing root means that the file system is not mounted.
     pub(super) fn open(path: &str, data_dirs: &DataDirs) -> Result<Self, StorageError> {
         let failed = |error: std::io::Error| {
+            let hint = match error.kind() {
+                std::io::ErrorKind::PermissionDenied => "give the node's user access to it and to the folders above it",
+                _ => "is its file system mounted?",
+            };
             StorageError::Io(Message::hinted(
                 format!("failed to open the storage root `{path}`: {error}"),
-                "is its file system mounted?",
+                hint,
             ))
         };
 
@@ -103,14 +101,7 @@ impl Root {
         let open = |path: &Path| {
             data_dirs.check(path)?;
             data_dirs.check_markers(path)?;
-            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-            Ok::<_, StorageError>(rustix::fs::openat2(
-                CWD,
-                path,
-                flags,
-                Mode::empty(),
-                ResolveFlags::NO_SYMLINKS,
-            ))
+            Ok::<_, StorageError>(os::open_root(path, Resolve::Any))
         };
 
         let opened = match open(Path::new(path))? {
@@ -121,7 +112,7 @@ impl Root {
         Ok(Self {
             fd: opened.map_err(|errno| failed(errno.into()))?,
             fs_kind: None,
-            resolve: BENEATH,
+            resolve: Resolve::Any,
         })
     }
 
@@ -129,32 +120,29 @@ impl Root {
     /// cached lookups need no revalidation with a server. Lookups through the returned handle do not cross mount points.
     pub(super) fn open_cached(path: &str, data_dirs: &DataDirs) -> Option<Self> {
         data_dirs.check(Path::new(path)).ok()?;
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let resolve = ResolveFlags::CACHED | ResolveFlags::NO_SYMLINKS;
-        let fd = rustix::fs::openat2(CWD, path, flags, Mode::empty(), resolve).ok()?;
+        let fd = os::open_root(Path::new(path), Resolve::Cached).ok()?;
         let fs_kind = detect_fs_kind(&fd).filter(|fs_kind| *fs_kind != FsKind::Other);
         fs_kind.is_some().then_some(Self {
             fd,
             fs_kind,
-            resolve: BENEATH.union(ResolveFlags::NO_XDEV),
+            resolve: Resolve::SameDevice,
         })
     }
 
     /// Returns the identity of the root, without a request to a file server.
     pub(super) fn identity(&self) -> Result<RootIdentity, StorageError> {
-        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-        let found = rustix::fs::statx(&self.fd, c"", flags, StatxFlags::INO | StatxFlags::BTIME);
+        let found = os::identify(self.fd.as_fd());
         let found = found.map_err(|errno| map_errno("identifying the storage root", errno))?;
         Ok(RootIdentity {
-            device: (found.stx_dev_major, found.stx_dev_minor),
-            inode: found.stx_ino,
-            created: (found.stx_btime.tv_sec, found.stx_btime.tv_nsec),
+            device: found.device,
+            inode: found.inode,
+            created: found.created.unwrap_or_default(),
         })
     }
 
     /// Opens `rel` with `flags` and stats it, failing if that would need I/O.
     pub(super) fn stat_cached(&self, rel: &[u8], flags: OFlags) -> Result<StatHandle, Errno> {
-        let resolve = self.resolve.union(ResolveFlags::CACHED);
+        let resolve = Resolve::Cached;
 
         // tmpfs never blocks, and does not cache that a name is missing.
         let is_in_memory = self.fs_kind == Some(FsKind::InMemory);
@@ -163,7 +151,7 @@ impl Root {
         data_dirs::check_path(&self.fd, rel, marker_resolve)?;
 
         let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
-        let fd = rustix::fs::openat2(&self.fd, rel, flags | OFlags::CLOEXEC, Mode::empty(), resolve)?;
+        let fd = os::open_beneath(&self.fd, rel, flags, Mode::empty(), resolve)?;
         let metadata = fstat(&fd)?;
         Ok(StatHandle { fd: Some(fd), metadata })
     }
@@ -173,16 +161,16 @@ impl Root {
     pub(super) fn open_at(&self, rel: &[u8], flags: OFlags, mode: u32) -> rustix::io::Result<OwnedFd> {
         let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
         let mode = if flags.contains(OFlags::CREATE) {
-            Mode::from_raw_mode(mode)
+            to_mode(mode)
         } else {
             Mode::empty()
         };
-        rustix::fs::openat2(&self.fd, rel, flags | OFlags::CLOEXEC, mode, self.resolve)
+        os::open_beneath(&self.fd, rel, flags, mode, self.resolve)
     }
 
     /// Opens a folder for use with the `*at` system calls.
     pub(super) fn open_folder(&self, rel: &[u8]) -> Result<OwnedFd, StorageError> {
-        self.open_at(rel, OFlags::PATH | OFlags::DIRECTORY, 0)
+        self.open_at(rel, REFERENCE | OFlags::DIRECTORY, 0)
             .map_err(|errno| map_errno("opening the folder", errno))
     }
 
@@ -191,15 +179,10 @@ impl Root {
     /// Every path of a client is looked up here or in [`stat_cached`](Self::stat_cached) before it is used, and both
     /// refuse a node's data directory.
     pub(super) fn lstat(&self, rel: &[u8]) -> Result<Option<StatHandle>, Errno> {
+        let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
         for _ in 0..MAX_ATTEMPTS {
             let checked = data_dirs::check_path(&self.fd, rel, self.resolve);
-            let opened = checked.and_then(|()| self.open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0));
-            match opened.and_then(|fd| {
-                Ok(StatHandle {
-                    metadata: fstat(&fd)?,
-                    fd: Some(fd),
-                })
-            }) {
+            match checked.and_then(|()| os::stat_beneath(&self.fd, rel, self.resolve)) {
                 // Another node has replaced or removed the entry between the two calls.
                 Err(Errno::STALE) => {}
                 Err(Errno::NOENT) => return Ok(None),
@@ -207,6 +190,14 @@ impl Root {
             }
         }
         Err(Errno::STALE)
+    }
+
+    /// Returns the target of the symbolic link at `rel`.
+    pub(super) fn link_target(&self, rel: &[u8]) -> Result<Bytes, StorageError> {
+        let (parent, name) = split(rel);
+        let text = rustix::fs::readlinkat(self.open_folder(parent)?, name, Vec::new());
+        let text = text.map_err(|errno| map_errno("reading the link", errno))?;
+        Ok(text.into_bytes().into())
     }
 
     /// Creates `rel` and its ancestors. Calls `sync` for each folder that may have gained an entry.
@@ -224,7 +215,7 @@ impl Root {
                 .map_or(rel.len(), |index| end + 1 + index);
             let (parent, name) = split(&rel[..end]);
             let folder = self.open_folder(parent)?;
-            match rustix::fs::mkdirat(&folder, name, Mode::from_raw_mode(mode)) {
+            match rustix::fs::mkdirat(&folder, name, to_mode(mode)) {
                 // Another writer may have just created it and not yet synced it.
                 Ok(()) | Err(Errno::EXIST) => sync(&folder)?,
                 Err(errno) => return Err(map_errno("creating the folder", errno)),
@@ -236,13 +227,13 @@ impl Root {
     /// Returns statistics of the file system that contains `rel`.
     pub(super) fn space(&self, rel: &[u8]) -> Result<FsStats, StorageError> {
         let fd = self
-            .open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0)
+            .open_at(rel, REFERENCE | OFlags::NOFOLLOW, 0)
             .map_err(|errno| map_errno("querying the file system", errno))?;
         statvfs(&fd)
     }
 }
 
-/// Reads the entries of a folder given as an `O_PATH` descriptor.
+/// Reads the entries of a folder that may have been opened only as a [`REFERENCE`].
 pub(super) fn read_dir(folder: &OwnedFd) -> rustix::io::Result<Dir> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::openat(folder, c".", flags, Mode::empty()).and_then(Dir::new)
@@ -284,101 +275,77 @@ pub(super) enum FsKind {
     /// tmpfs.
     InMemory,
     /// A file system on a local disk, whose cached lookups need no revalidation with a server.
+    #[allow(dead_code, reason = "only Linux tells the kinds apart")]
     LocalDisk,
     /// Any other file system, including network file systems.
     Other,
 }
 
-/// Returns the kind of file system that a file is on, or `None` if it cannot be determined.
-pub(super) fn detect_fs_kind(fd: impl AsFd) -> Option<FsKind> {
-    const EXT4_MAGIC: FsWord = 0xef53;
-    const XFS_MAGIC: FsWord = 0x5846_5342;
-    const BTRFS_MAGIC: FsWord = 0x9123_683e;
-    const TMPFS_MAGIC: FsWord = 0x0102_1994;
-    let stats = rustix::fs::fstatfs(fd).ok()?;
-    Some(match stats.f_type {
-        TMPFS_MAGIC => FsKind::InMemory,
-        EXT4_MAGIC | XFS_MAGIC | BTRFS_MAGIC => FsKind::LocalDisk,
-        _ => FsKind::Other,
-    })
-}
-
-const STATX_MASK: StatxFlags = StatxFlags::BASIC_STATS.union(StatxFlags::BTIME);
-
 /// Stats an open file.
 pub(super) fn fstat(fd: impl AsFd) -> rustix::io::Result<Metadata> {
-    rustix::fs::statx(fd, c"", AtFlags::EMPTY_PATH, STATX_MASK).map(|statx| to_metadata(&statx))
+    os::fstat(fd.as_fd()).map(Metadata::from)
 }
 
 /// Stats an entry of a folder without following symbolic links.
 pub(super) fn stat_at(folder: impl AsFd, name: &[u8]) -> rustix::io::Result<Metadata> {
-    let flags = AtFlags::SYMLINK_NOFOLLOW;
-    rustix::fs::statx(folder, name, flags, STATX_MASK).map(|statx| to_metadata(&statx))
+    os::stat_at(folder.as_fd(), name).map(Metadata::from)
 }
 
 /// Like `stat_at`, but bypasses the attribute cache, since another node may have just changed the entry.
 pub(super) fn stat_uncached(folder: impl AsFd, name: &[u8]) -> rustix::io::Result<Metadata> {
-    let folder = folder.as_fd();
-    // Refresh the folder first. NFS caches positive and negative lookups as long as the folder appears unchanged.
-    let folder_flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
-    rustix::fs::statx(folder, c"", folder_flags, STATX_MASK)?;
-    let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_FORCE_SYNC;
-    rustix::fs::statx(folder, name, flags, STATX_MASK).map(|statx| to_metadata(&statx))
+    os::stat_uncached(folder.as_fd(), name).map(Metadata::from)
 }
 
-fn to_metadata(statx: &Statx) -> Metadata {
-    let mode = u32::from(statx.stx_mode);
-    let file_type = match rustix::fs::FileType::from_raw_mode(mode) {
-        rustix::fs::FileType::RegularFile => FileType::File,
-        rustix::fs::FileType::Directory => FileType::Folder,
-        rustix::fs::FileType::Symlink => FileType::Link,
-        _ => FileType::Other,
-    };
+impl From<Status> for Metadata {
+    fn from(status: Status) -> Self {
+        let file_type = match rustix::fs::FileType::from_raw_mode(status.mode as RawMode) {
+            rustix::fs::FileType::RegularFile => FileType::File,
+            rustix::fs::FileType::Directory => FileType::Folder,
+            rustix::fs::FileType::Symlink => FileType::Link,
+            _ => FileType::Other,
+        };
 
-    Metadata {
-        attributes: Attributes {
-            file_type,
-            size: statx.stx_size,
-            mode: mode & 0o7777,
-            uid: statx.stx_uid,
-            gid: statx.stx_gid,
-            accessed: millis(&statx.stx_atime),
-            modified: millis(&statx.stx_mtime),
-            changed: millis(&statx.stx_ctime),
-            links: u64::from(statx.stx_nlink),
-            version_tag: version_tag(statx),
-        },
-        identity: (
-            u64::from(statx.stx_dev_major) << 32 | u64::from(statx.stx_dev_minor),
-            statx.stx_ino,
-        ),
-        ctime: millis(&statx.stx_ctime),
-        btime: (statx.stx_mask & StatxFlags::BTIME.bits() != 0)
-            .then_some((statx.stx_btime.tv_sec, statx.stx_btime.tv_nsec)),
+        Self {
+            attributes: Attributes {
+                file_type,
+                size: status.size,
+                mode: status.mode & 0o7777,
+                uid: status.uid,
+                gid: status.gid,
+                accessed: millis(&status.accessed),
+                modified: millis(&status.modified),
+                changed: millis(&status.changed),
+                links: status.links,
+                version_tag: version_tag(&status),
+            },
+            identity: (status.device, status.inode),
+            ctime: millis(&status.changed),
+            btime: status.created,
+        }
     }
 }
 
 /// Mixes the inode number and the nanosecond timestamps with odd constants, so that any change alters the result
 /// without exposing the inputs. The upper half depends only on the inode number.
-fn version_tag(statx: &Statx) -> u64 {
-    let nanos = |time: &StatxTimestamp| {
+fn version_tag(status: &Status) -> u64 {
+    let nanos = |time: &Timespec| {
         let seconds = time.tv_sec.cast_unsigned().wrapping_mul(1_000_000_000);
-        seconds.wrapping_add(time.tv_nsec.into())
+        seconds.wrapping_add(time.tv_nsec.cast_unsigned())
     };
-    let mixed = statx.stx_ino.wrapping_mul(0x9e37_79b9_7f4a_7c15)
-        ^ nanos(&statx.stx_mtime).wrapping_mul(0xc2b2_ae3d_27d4_eb4f)
-        ^ nanos(&statx.stx_ctime)
+    let mixed = status.inode.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        ^ nanos(&status.modified).wrapping_mul(0xc2b2_ae3d_27d4_eb4f)
+        ^ nanos(&status.changed)
             .wrapping_mul(0x1656_67b1_9e37_79f9)
             .rotate_left(31);
-    let identity = statx.stx_ino.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    let identity = status.inode.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
     identity << 32 | (mixed ^ mixed >> 32) & u64::from(u32::MAX)
 }
 
-fn millis(time: &StatxTimestamp) -> UnixMillis {
+fn millis(time: &Timespec) -> UnixMillis {
     UnixMillis(
         time.tv_sec
             .saturating_mul(1000)
-            .saturating_add(i64::from(time.tv_nsec / 1_000_000)),
+            .saturating_add(time.tv_nsec / 1_000_000),
     )
 }
 
@@ -389,7 +356,7 @@ fn timespec(time: UnixMillis) -> Timespec {
     }
 }
 
-/// Applies the owner, mode and times in `change` to a descriptor that is not `O_PATH`. The caller applies the size,
+/// Applies the owner, mode and times in `change` to a descriptor that is not a [`REFERENCE`]. The caller applies the size,
 /// because it tracks what an upload has written.
 pub(super) fn set_attributes(fd: impl AsFd, change: &AttributeChange) -> Result<(), StorageError> {
     let fd = fd.as_fd();
@@ -450,7 +417,7 @@ pub(super) fn rename_no_replace(
         None => rustix::fs::renameat_with(from.0, from.1, to.0, to.1, RenameFlags::NOREPLACE),
     };
     match result {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
+        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {}
         other => return other,
     }
     if stat_at(from.0, from.1)?.attributes.file_type == FileType::Folder {
@@ -464,15 +431,10 @@ pub(super) fn rename_no_replace(
     rustix::fs::unlinkat(from.0, from.1, AtFlags::empty())
 }
 
-/// Returns the target of a symbolic link given as an `O_PATH` descriptor.
-pub(super) fn link_target(fd: impl AsFd) -> rustix::io::Result<Bytes> {
-    rustix::fs::readlinkat(fd, c"", Vec::new()).map(|text| text.into_bytes().into())
-}
-
 /// Flushes a file or folder to stable storage.
 pub(super) fn fsync(fd: impl AsFd) -> rustix::io::Result<()> {
     if cfg!(debug_assertions) && faults::SKIP_FSYNC.load(std::sync::atomic::Ordering::Relaxed) {
         return Ok(());
     }
-    rustix::fs::fsync(fd)
+    os::fsync(fd.as_fd())
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use rustix::io::Errno;
 
-use super::{Root, StatHandle, link_target, map_errno};
+use super::{Root, StatHandle, map_errno};
 use crate::limits::MAX_SYMLINKS;
 use crate::names::{is_staging, join};
 use crate::{FileType, StorageError};
@@ -96,7 +96,7 @@ fn walk(
         }
 
         links += 1;
-        let text = link_target(stat.fd()?).map_err(|errno| map_errno("reading the link", errno))?;
+        let text = root.link_target(&join(folder, &real.join(&b'/')))?;
         if links > MAX_SYMLINKS || text.first() == Some(&b'/') {
             return Err(StorageError::OutOfMount);
         }

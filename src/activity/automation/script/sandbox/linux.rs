@@ -1,7 +1,4 @@
-//! The sandbox of a script.
-//!
-//! Restricting a child between `fork` and `exec` needs `unsafe`, so the node starts its own executable again with
-//! [`SUBCOMMAND`]. That process restricts itself and then executes the interpreter.
+//! The sandbox on Linux.
 //!
 //! Landlock limits access to files and to other processes. Seccomp filters deny what Landlock does not cover, or
 //! covers only on recent kernels. If either cannot be applied, the script does not run.
@@ -14,7 +11,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
 use landlock::{
     ABI, Access, AccessFs, BitFlags, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr, RulesetCreated,
@@ -24,18 +21,13 @@ use nix::libc;
 use rustix::fs::{FileType, MemfdFlags, Mode, OFlags, SealFlags};
 use rustix::process::{Resource, Rlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets};
-use serde::{Deserialize, Serialize};
 
-/// The first argument of the `argosy` executable that selects [`main`].
-pub const SUBCOMMAND: &str = "__script-sandbox";
-/// Prefix under which the script's variables pass through the sandbox process. Without it, a variable such as
-/// `LD_PRELOAD` would take effect before the restrictions do.
-pub(super) const VARIABLE_PREFIX: &str = "ARGOSY_SANDBOX_";
+use super::{SUBCOMMAND, Sandbox, VARIABLE_PREFIX};
 
 /// The newest version of Landlock whose restrictions are requested. Older kernels apply those that they know.
 const LANDLOCK_ABI: ABI = ABI::V6;
-/// Exit code if the script could not be started, as in shells.
-const CANNOT_EXECUTE: u8 = 126;
+/// The number of threads and processes that the node and its scripts can add before a running script cannot start more.
+const SPARE_TASKS: u64 = 1024;
 /// Niceness of a script, so that uploads and downloads take precedence.
 const NICENESS: i32 = 10;
 
@@ -56,25 +48,8 @@ const SYSTEM_PATHS: [&str; 13] = [
     "/usr",
 ];
 
-/// The restrictions of one run.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Sandbox {
-    /// Folders that the script may read, besides the system's.
-    pub readable: Vec<PathBuf>,
-    /// Folders that the script may read and change.
-    pub writable: Vec<PathBuf>,
-    /// Files and folders that are inaccessible even if they are inside an allowed folder.
-    pub denied: Vec<PathBuf>,
-    /// A file that the script may read, even if it is inside `denied`.
-    pub input_file: Option<PathBuf>,
-    /// See [`Invocation::memory_file`](super::Invocation::memory_file).
-    pub memory_file: Option<u64>,
-    /// Limit on the data segment of each process, in bytes.
-    pub max_memory: u64,
-}
-
 #[derive(Debug, thiserror::Error)]
-enum SandboxError {
+pub(super) enum SandboxError {
     #[error("{SUBCOMMAND} is used internally by `argosy serve`")]
     Usage,
     #[error("scripts need Landlock, which this kernel or container does not provide; see docs/how-to/run-scripts.md")]
@@ -91,16 +66,7 @@ enum SandboxError {
     Execute { interpreter: OsString, error: io::Error },
 }
 
-/// Restricts this process and replaces it with a script's interpreter. Returns only if that fails.
-///
-/// `arguments` follow [`SUBCOMMAND`]: the restrictions as JSON, the interpreter, and the interpreter's arguments.
-pub fn main(arguments: &[OsString]) -> ExitCode {
-    let Err(error) = execute(arguments);
-    eprintln!("{error}");
-    ExitCode::from(CANNOT_EXECUTE)
-}
-
-fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
+pub(super) fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
     let [sandbox, interpreter, arguments @ ..] = arguments else {
         return Err(SandboxError::Usage);
     };
@@ -237,8 +203,16 @@ fn allow(
     Ok(())
 }
 
+/// Returns the value of `RLIMIT_NPROC` for a script that starts now.
+fn task_limit() -> Option<u64> {
+    // The fourth field is `RUNNING/TOTAL`, for the whole machine.
+    let load = std::fs::read_to_string("/proc/loadavg").ok()?;
+    let tasks: u64 = load.split([' ', '/']).nth(4)?.parse().ok()?;
+    Some(tasks + SPARE_TASKS)
+}
+
 fn restrict_resources(sandbox: &Sandbox) -> rustix::io::Result<()> {
-    let tasks = super::processes::task_limit().map(|limit| (Resource::Nproc, limit));
+    let tasks = task_limit().map(|limit| (Resource::Nproc, limit));
     for (resource, limit) in [(Resource::Core, 0), (Resource::Data, sandbox.max_memory)]
         .into_iter()
         .chain(tasks)

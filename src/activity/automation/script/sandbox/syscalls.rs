@@ -1,4 +1,4 @@
-//! The seccomp filters of the [sandbox](super::sandbox).
+//! The seccomp filters of the [sandbox](super).
 //!
 //! Landlock restricts neither metadata nor locks, and a filter cannot tell which file a call refers to. So a script can
 //! change the metadata of no file at all. Read-only mounts could tell files apart, but need namespaces, which containers
