@@ -192,6 +192,15 @@ install_full_tools() {
         cargo build --quiet --locked --manifest-path tests/independent/Cargo.toml --target-dir "$target/independent"
 }
 
+# Installs a compiler with the standard library for macOS, which conda-forge does not have for 1.95, and Zig for the C code.
+install_macos_tools() {
+    local folder="$target/test-tools/zig" wanted=(cargo-zigbuild==0.24.1 ziglang==0.17.1)
+    install_packages fuse3 iproute2 ntfs-3g && install_conda_tool rust-macos {rust,rust-std-aarch64-apple-darwin}=1.96.0 || return
+    [ "$(cat "$folder/installed" 2>/dev/null)" = "${wanted[*]}" ] && return 0
+    rm -rf "$folder"
+    /usr/bin/python3 -m venv "$folder" && "$folder/bin/pip" install -q "${wanted[@]}" && echo "${wanted[*]}" >"$folder/installed"
+}
+
 # Extracts a kernel for the virtual machines. Installing it would change what this machine boots.
 install_guest_kernel() {
     local folder="$target/test-tools/kernel" package

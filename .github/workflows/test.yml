@@ -24,6 +24,15 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: .ci/run
 
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95.0 --profile minimal
+      - run: cargo +1.95.0 build --locked
+      - run: tests/macos/demo target/debug/argosy
+
   dependencies:
     runs-on: ubuntu-24.04
     steps:
