@@ -1,4 +1,4 @@
-# Runs `argosy demo` in a container, for macOS and Windows. See docs/getting-started/demo.md.
+# Runs `argosy demo` in a container, for Windows and as an alternative on macOS. See docs/getting-started/demo.md.
 #
 #   docker compose up                 builds and starts the demo, and prints its links
 #   docker compose exec demo bash     opens a shell for the printed commands
