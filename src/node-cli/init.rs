@@ -34,6 +34,9 @@ use super::unlock::UnlockArgs;
 /// Timeout for committing the initial objects in the single-node cluster.
 const INITIAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The peer address of a first node that is created without `--peer`.
+const DEFAULT_PEER: &str = "127.0.0.1:7400";
+
 /// The systemd unit that the Debian package installs.
 const PACKAGED_UNIT: &str = "/lib/systemd/system/argosy.service";
 
@@ -46,12 +49,23 @@ const HOST_KEYS: [(&str, HostKeyAlgorithm); 3] = [
 
 /// Options of `argosy init`.
 #[derive(Debug, Clone, clap::Args)]
+#[command(mut_args(make_peer_optional))]
 pub struct InitArgs {
     #[command(flatten)]
     pub node: NewNodeArgs,
     /// Port of the initial SFTP service, used on every node
     #[arg(long, value_name = "PORT", default_value_t = 2022, value_parser = clap::value_parser!(u16).range(1..))]
     sftp_port: u16,
+}
+
+/// Gives `--peer` its default, and leaves other arguments unchanged.
+fn make_peer_optional(arg: clap::Arg) -> clap::Arg {
+    if arg.get_id() != "peer" {
+        return arg;
+    }
+    arg.required(false).default_value(DEFAULT_PEER).help(
+        "IP address or DNS name at which other nodes reach this node (mutual TLS); the default suits a single node",
+    )
 }
 
 /// Name and addresses of a new node, shared by `argosy init` and `argosy join`.
@@ -215,6 +229,14 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
     let mut message = format!("Created node `{name}`, the first node of a new cluster, in {data}.\n");
     if sealed {
         message += "The node key is sealed. The passphrase is required at every start.\n";
+    }
+    if config.peer_address.ip().is_some_and(|ip| ip.is_loopback()) {
+        message += &format!(
+            "Other machines cannot reach the peer address {}. Before adding a node, change `peer_address` in {} and \
+             restart this node.\n",
+            config.peer_address,
+            config.data_dir.join(config::FILE_NAME).display()
+        );
     }
     message += &format!("administrator: admin\ntoken: {token}\n");
     if let Some(fingerprint) = &authority {
@@ -389,6 +411,28 @@ mod tests {
     struct TestCli {
         #[command(flatten)]
         node: NewNodeArgs,
+    }
+
+    #[derive(clap::Parser)]
+    struct InitCli {
+        #[command(flatten)]
+        init: InitArgs,
+    }
+
+    #[test]
+    fn peer_has_a_default_only_for_init() {
+        for (line, expected) in [
+            ("x --name n1", "127.0.0.1:7400"),
+            ("x --name n1 --peer 10.0.0.1:7401", "10.0.0.1:7401"),
+        ] {
+            let cli: InitCli = clap::Parser::parse_from(line.split(' '));
+            let (_, peer, listen) = cli.init.node.identity();
+            assert_eq!(peer.to_string(), expected);
+            assert_eq!(listen.to_string(), expected);
+        }
+
+        let error = <TestCli as clap::Parser>::try_parse_from(["x", "--name", "n1"]).err();
+        assert_eq!(error.unwrap().kind(), clap::error::ErrorKind::MissingRequiredArgument);
     }
 
     #[test]

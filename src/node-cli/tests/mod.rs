@@ -161,7 +161,9 @@ fn validates_arguments_before_sending() {
         &format!("argosy join {new} --token-stdin --token-file /t"),
         Err("cannot be used with"),
     );
-    check("argosy init --name n1", Err("--peer"));
+    check("argosy init --name n1", Ok(()));
+    check("argosy join --name n2 --token-stdin", Err("--peer"));
+    check("argosy backup restore /b --name n1", Err("--peer"));
     check("argosy serve --data /d", Ok(()));
     let id = "00112233445566778899aabbccddeeff";
     check(
