@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::resources::review_and_confirm;
-use super::{Client, Console, HOSTILE};
+use super::{Client, Console, HOSTILE, PASSWORD};
 use crate::support::account::{public_key, test_key};
 use crate::support::service::ssh_keygen;
 use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, shared_cluster};
@@ -245,7 +245,9 @@ fn first_run_and_account_management() {
     cluster.init();
     let root = cluster.path("files");
     std::fs::create_dir_all(&root).unwrap();
-    let mut console = Console::sign_in(&cluster, "owner");
+    let printed = cluster.cli(0, &["console", "-o", "json"], b"").assert_ok().stdout;
+    let printed: serde_json::Value = serde_json::from_str(&printed).unwrap();
+    let mut console = Console::start(&cluster);
     let review = |console: &mut Console, name: &str| {
         console.assert_accessible();
         console.screenshots(name);
@@ -256,8 +258,26 @@ fn first_run_and_account_management() {
         console.wait_until("!window.isOldPage && document.readyState === 'complete'");
     };
 
+    console.open("/console/sign-in");
+    console.command("Page.navigate", json!({ "url": printed["url"] }));
+    console.wait_for_text("This link works once");
+    console.click_text("Sign in");
+    console.wait_for_text("Owner on n1");
+
     console.open("/console/setup");
     review(&mut console, "setup");
+    console.fill("New password", PASSWORD);
+    console.fill("Repeat the new password", PASSWORD);
+    console.click_text("Set password");
+    console.wait_for_text("with the name admin and its password");
+    console.click_text("Sign out");
+    console.wait_for_text("You are signed out");
+    console.fill("Name", "admin");
+    console.fill("Password", PASSWORD);
+    console.click_text("Sign in");
+    console.wait_for_text("Owner on n1");
+
+    console.open("/console/setup");
     console.fill("Folder for the files", root.to_str().unwrap());
     console.click_text("Create storage");
     save_and_leave(&mut console);

@@ -170,6 +170,52 @@ fn link_works_once_and_session_outlasts_its_node_and_the_quorum() {
 }
 
 #[test]
+fn setup_asks_for_a_password_and_a_backup() {
+    const SETUP: &str = "/console/setup";
+
+    let _guard = concurrent_guard();
+    let mut cluster = Cluster::empty();
+    cluster.init();
+    let printed = cluster.cli(0, &["console", "-o", "json"], b"").assert_ok().stdout;
+    let printed: Value = serde_json::from_str(&printed).unwrap();
+    let (_, link) = printed["url"].as_str().unwrap().split_once('#').unwrap();
+    let mut client = visitor(&cluster, 0);
+    client.submit_sign_in("", &[("link", link)]);
+
+    let is_done = |step: &str| {
+        let page = client.get(SETUP).assert_ok().text();
+        assert!(!page.contains(PASSWORD));
+        let (_, section) = page.split_once(&format!("id=\"step-{step}\"")).unwrap();
+        section.split_once("</h2>").unwrap().0.contains("Done")
+    };
+    let set_password = |password: &str, repeated: &str| {
+        let fields = [("password", password), ("repeated", repeated)];
+        client.post("/console/setup/password", &fields)
+    };
+
+    assert!(set_password("short", "short").text().contains("are required"));
+    assert!(set_password(PASSWORD, "another").text().contains("differ"));
+    assert!(!is_done("password"));
+    assert_eq!(set_password(PASSWORD, PASSWORD).header("location"), Some(SETUP));
+    assert!(is_done("password"));
+    assert_eq!(set_password("Winter-harbor-2027", "Winter-harbor-2027").status, 422);
+
+    let mut returning = visitor(&cluster, 0);
+    returning.submit_sign_in("", &[("username", "admin"), ("password", PASSWORD)]);
+    returning.get(SETUP).assert_ok();
+
+    assert!(!is_done("backup"));
+    let passphrases = [("passphrase", PASSWORD), ("repeated", PASSWORD)];
+    assert_eq!(returning.post("/console/backup", &passphrases).status, 200);
+    eventually("the backup step is done", limits::LINE, || {
+        is_done("backup").then_some(()).ok_or("not done".to_owned())
+    });
+
+    let page = Client::sign_in(&cluster, "operator").get(SETUP).assert_ok().text();
+    assert!(!page.contains("step-password") && !page.contains("step-backup"));
+}
+
+#[test]
 #[ignore = "full: starts Chromium"]
 fn first_administrator_uses_the_link_of_init_and_enrolls() {
     let _guard = concurrent_guard();

@@ -1,8 +1,12 @@
-//! The steps that make a new cluster useful: storage, protocols, mail, the first account and the next node.
+//! The steps that make a new cluster useful: a password, storage, protocols, a partner, mail, a backup and more nodes.
+
+use std::net::SocketAddr;
 
 use argosy_api::field;
+use argosy_api::login::{SessionSource, WhoAmI};
+use argosy_api::review::current_backup;
 use argosy_api::status::{GetStatus, Status};
-use argosy_model::catalog::{MailSettings, SETTINGS_NAME, Service, Settings};
+use argosy_model::catalog::{Administrator, MailSettings, SETTINGS_NAME, Service, Settings};
 
 use super::partners::{browser_host, settings};
 use crate::html::text;
@@ -13,12 +17,15 @@ use crate::review::{self, Change};
 const MAX_OBJECTS: usize = 100;
 /// The services that the page offers: the kind, which is also the name, a label and the suggested port.
 const PROTOCOLS: [(&str, &str, u16); 2] = [("https", "Web client and WebDAV", 8444), ("ftps", "FTPS", 2121)];
+/// The administrator that `argosy init` creates.
+const FIRST_ADMINISTRATOR: &str = "admin";
 const HERE: &str = "/console/setup";
 
 /// Returns the routes.
 pub fn routes() -> Router {
     Router::new()
         .route(HERE, get(show))
+        .route("/console/setup/password", post(set_password))
         .route("/console/setup/storage", post(create_storage))
         .route("/console/setup/protocols", post(create_services))
         .route("/console/setup/mail", post(set_operators))
@@ -28,12 +35,19 @@ pub fn routes() -> Router {
 #[template(path = "setup/index.html")]
 struct SetupPage<'a> {
     ctx: &'a Context,
+    /// See [`own_administrator`].
+    administrator: Option<Typed<Administrator>>,
     storages: Vec<Object>,
     services: Vec<Typed<Service>>,
     accounts: Vec<Object>,
     status: Status,
     settings: Typed<Settings>,
     has_mail_server: bool,
+    has_backup_schedule: bool,
+    /// Whether a backup is scheduled or was made.
+    has_backup: bool,
+    /// Whether a node has a peer address that other machines cannot reach.
+    has_loopback_peer: bool,
     operators: String,
     organization: String,
     /// The public host, or a guess.
@@ -61,8 +75,20 @@ async fn show(ctx: Context) -> Result {
     protocols.retain(|(kind, ..)| services.iter().all(|service| text(service.spec.kind) != *kind));
     let has_mail_server = !ctx.objects(Kind::SmtpServer, 1).await?.is_empty();
 
+    let administrator = own_administrator(&ctx).await?;
+    let has_backup_schedule = ctx.can_own() && !ctx.objects(Kind::BackupSchedule, 1).await?.is_empty();
+    let has_backup = has_backup_schedule || (ctx.can_own() && was_backup_made(&ctx).await);
+    let has_loopback_peer = status.nodes.iter().any(|node| {
+        let address = node.member.peer_address.parse::<SocketAddr>();
+        address.is_ok_and(|address| address.ip().is_loopback())
+    });
+
     render(&SetupPage {
+        administrator,
         has_mail_server,
+        has_backup_schedule,
+        has_backup,
+        has_loopback_peer,
         operators: settings.spec.mail.operators.join(", "),
         organization: settings.spec.organization.clone().unwrap_or_default(),
         ctx: &ctx,
@@ -74,6 +100,52 @@ async fn show(ctx: Context) -> Result {
         host,
         protocols,
     })
+}
+
+/// Returns the administrator as whom an owner signs in with a password. Other roles and users of a provider have none.
+///
+/// A link that was created on a node's socket belongs to no administrator, so the first one is used.
+async fn own_administrator(ctx: &Context) -> Result<Option<Typed<Administrator>>> {
+    if !ctx.can_own() || ctx.call(WhoAmI {}).await?.source == Some(SessionSource::Provider) {
+        return Ok(None);
+    }
+
+    for name in [ctx.actor.as_str(), FIRST_ADMINISTRATOR] {
+        match ctx.read::<Administrator>(name).await {
+            Ok(found) => return Ok(found.spec.enabled.then_some(found)),
+            Err(error) if error.status == StatusCode::NOT_FOUND => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether the events record a backup. The page must also open while they cannot be searched.
+async fn was_backup_made(ctx: &Context) -> bool {
+    let mut search = current_backup();
+    search.filter.since = None;
+    ctx.call(search).await.is_ok_and(|found| !found.events.is_empty())
+}
+
+/// Sets the first password. It replaces none, because that would revoke credentials without a review.
+async fn set_password(ctx: Context) -> Result {
+    let administrator = own_administrator(&ctx).await?;
+    let Some(administrator) = administrator.filter(|found| !found.spec.computed.password_set) else {
+        return Err(Error::invalid("only an owner who has no password yet can set one here"));
+    };
+
+    let password = ctx.form.get("password");
+    if password != ctx.form.get("repeated") {
+        return review::reject_input(&Error::invalid("the passwords differ; type them again"), "repeated");
+    }
+
+    let name = administrator.name.as_str();
+    let revision = administrator.revision.to_string();
+    let spec = json!({ "password": password });
+    match ctx.patch(Kind::Administrator, name, spec, Some(&revision)).await {
+        Ok(_) => Ok(ctx.redirect(HERE, &format!("The password is set. Next time, sign in as {name}."))),
+        Err(error) => review::reject(error, &[("spec.password", "password")]),
+    }
 }
 
 async fn create_storage(ctx: Context) -> Result {
