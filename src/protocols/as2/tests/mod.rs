@@ -4,6 +4,7 @@ mod attacks;
 mod certificates;
 mod forms;
 mod receipts;
+mod structures;
 
 use std::time::Duration;
 

@@ -2,6 +2,7 @@ use std::io::{Cursor, Write};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::{SignedDuration, Timestamp};
 use pgp::composed::MessageBuilder;
 use pgp::crypto::aead::{AeadAlgorithm, ChunkSize};
@@ -483,6 +484,32 @@ fn fuzz_openpgp() {
                 assert!(read_at(input, &[], &keys, now()).is_err());
                 assert!(read_at(input, &keys, &[], now()).is_err());
             }
+        }
+    });
+}
+
+/// The input is the packets of a public key.
+#[test]
+fn fuzz_openpgp_key() {
+    argosy_fuzz::run("openpgp_key", |input| {
+        let packets = BASE64_STANDARD.encode(input);
+        let armored =
+            format!("-----BEGIN PGP PUBLIC KEY BLOCK-----\n\n{packets}\n-----END PGP PUBLIC KEY BLOCK-----\n");
+        let Ok(key) = Key::from_public(&armored) else {
+            return;
+        };
+
+        // A node reads the key as it was stored.
+        let stored = Key::from_public(&key.armored_public().unwrap()).unwrap();
+        let now = Timestamp::now();
+        assert_eq!(stored.fingerprint(), key.fingerprint());
+        assert_eq!(stored.user_id(), key.user_id());
+        assert_eq!(stored.expires_at(), key.expires_at());
+        assert_eq!(stored.is_revoked(), key.is_revoked());
+        assert_eq!(stored.check_encryption(now), key.check_encryption(now));
+
+        if key.check_encryption(now).is_ok() {
+            write(b"content", &[key], None, false).unwrap();
         }
     });
 }
