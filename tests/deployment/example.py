@@ -1,14 +1,20 @@
 #!/usr/bin/env python3
-"""Installs ansible/examples, unchanged but for its addresses, with the Ansible of Debian 12, and restores it on new machines.
+"""Installs ansible/examples, unchanged but for its addresses, on three machines with the Ansible of Debian 12.
+
+Then adds the optional load balancers, and restores the cluster on new machines.
 
 Needs root, the tools from `install-tools`, and Garage and MinIO in the same folder, where `tests/run` puts them.
-With --keep, every stage but `prepare` can be run again; repeat `replace` before a second complete `restore`.
+With --keep, every stage but `prepare` can be run again, `serve` only before `add_balancers`. Repeat `replace` before a
+second complete `restore`.
 """
 
+import ftplib
 import json
 import os
 import re
 import shutil
+import socket
+import ssl
 import subprocess
 import sys
 import urllib.parse
@@ -18,6 +24,11 @@ import clients
 from machines import GATEWAY, Machine, Site, boot, eventually, open_ports, run
 from scenario import OLD_VERSION, PASSPHRASE, PASSWORD, REPOSITORY, VIRTUAL_ADDRESS, Scenario, argosy, main
 
+PUBLIC_HOST = "files.example.org"
+# The example's public addresses. They are only announced, because the clients open data connections to the address of the
+# control connection.
+PUBLIC_ADDRESSES = ["203.0.113.11", "203.0.113.12", "203.0.113.13"]
+BALANCER_PUBLIC_ADDRESS = "203.0.113.10"
 # The mail server and the backup server.
 SERVERS = "10.0.0.200"
 BACKUP_ENDPOINT = f"https://{SERVERS}:9000"
@@ -46,8 +57,8 @@ class SeparateDisks(Site):
 
 class Example(Scenario):
     STAGES = [
-        "prepare", "install", "examine", "firewall", "journal", "upload", "revoke", "change_address",
-        "back_up", "replace", "restore", "compare", "undelete",
+        "prepare", "install", "examine", "firewall", "journal", "serve", "add_balancers", "upload", "revoke",
+        "change_address", "back_up", "replace", "restore", "compare", "undelete",
     ]
 
     def __init__(self, arguments):
@@ -59,6 +70,9 @@ class Example(Scenario):
         self.place_nodes(json.loads(self.numbers.read_text()) if self.numbers.exists() else [1, 2, 3])
         self.balancers = [Machine(self.site, machine.name, machine.number) for machine in self.balancers]
         self.uploaded = self.folder / "uploaded"
+        self.client = clients.Client(self.folder, PUBLIC_HOST, PASSWORD)
+        # Otherwise glibc may return only the first address of a name in /etc/hosts.
+        os.environ["RESOLV_MULTI"] = "on"
 
     def place_nodes(self, numbers):
         self.nodes = [Machine(self.site, f"node-{index}", number) for index, number in enumerate(numbers, 1)]
@@ -67,8 +81,18 @@ class Example(Scenario):
     def variables(self):
         return {}
 
+    def running_balancers(self):
+        return [machine for machine in self.balancers if machine.root.exists()]
+
     def playbook(self, name, *options, **variables):
-        return super().playbook(name, "--vault-password-file=vault-password", *options, **variables)
+        balancers = ["--inventory=inventory/balancers.yml"] if self.running_balancers() else []
+        return super().playbook(name, "--vault-password-file=vault-password", *balancers, *options, **variables)
+
+    def publish(self, *addresses):
+        """Sets the addresses of the public name, for the clients."""
+        lines = [line for line in Path("/etc/hosts").read_text().splitlines() if PUBLIC_HOST not in line]
+        lines += [f"{address} {PUBLIC_HOST}" for address in addresses]
+        (self.folder / "hosts").write_text("\n".join(lines) + "\n")
 
     def copy_inventory(self):
         """Copies the example, and replaces only addresses."""
@@ -76,7 +100,6 @@ class Example(Scenario):
         addresses = {
             **{f"10.0.{index}.1": node.address for index, node in enumerate(self.nodes, 1)},
             "10.0.9.0/24": f"{GATEWAY}, '{ADMINISTRATOR_V6}'",
-            "files.example.org": VIRTUAL_ADDRESS,
             "mail.example.org": SERVERS,
             "https://s3.example.org": BACKUP_ENDPOINT,
         }
@@ -94,8 +117,8 @@ class Example(Scenario):
             run("openssl", "req", "-x509", *key, "-days", "365", "-subj", f"/CN={name}", "-out", f"{name}.crt", *options, cwd=self.folder)
 
         request("ca")
-        for name, address in {"files": VIRTUAL_ADDRESS, "servers": SERVERS}.items():
-            request(name, "-CA", "ca.crt", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:false", "-addext", f"subjectAltName=IP:{address}")
+        for name, subject in {"files": f"DNS:{PUBLIC_HOST}", "servers": f"IP:{SERVERS}"}.items():
+            request(name, "-CA", "ca.crt", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:false", "-addext", f"subjectAltName={subject}")
         with open(self.folder / "files.crt", "a") as chain:
             chain.write((self.folder / "ca.crt").read_text())
 
@@ -134,12 +157,15 @@ class Example(Scenario):
         self.folder.mkdir(parents=True, exist_ok=True)
         self.logs.mkdir(exist_ok=True)
         self.site.create([*clients.ADDRESSES.values(), SERVERS])
+        self.publish(*(node.address for node in self.nodes))
+        # Only this test's mount namespace sees it.
+        run("mount", "--bind", self.folder / "hosts", "/etc/hosts")
         command = [REPOSITORY / "packaging/deb/build", "--binary", self.program, "--output", self.folder, "--version", OLD_VERSION]
         build = subprocess.Popen(command, stdout=subprocess.DEVNULL)
         (self.folder / "garage").symlink_to(self.tools / "garage/bin/garage")
         self.issue_certificates()
         self.start_servers()
-        boot(*self.nodes, *self.balancers)
+        boot(*self.nodes)
         self.install_collection()
         self.create_vault()
         eventually("the servers", lambda: len(open_ports(GATEWAY, SERVERS, [587, 9000])) == 2)
@@ -152,8 +178,7 @@ class Example(Scenario):
     def install(self):
         playbook = self.playbook("install")
         playbook.succeeds()
-        self.active_balancer()
-        keys = eventually("the host keys", lambda: run("ssh-keyscan", "-T", "60", "-p", "2022", VIRTUAL_ADDRESS))
+        keys = eventually("the host keys", lambda: run("ssh-keyscan", "-T", "60", "-p", "2022", PUBLIC_HOST))
         (self.folder / "known_hosts").write_text(keys)
         report = playbook.log.read_text().rpartition("Show the findings")[2]
         assert "argosy doctor has no findings" in report, report
@@ -180,7 +205,7 @@ class Example(Scenario):
 
     def check_ports(self):
         """Tries every port on which something listens, as a partner and as an administrator."""
-        for machine in [*self.nodes, *self.balancers]:
+        for machine in [*self.nodes, *self.running_balancers()]:
             listening = {int(line.split()[3].rpartition(":")[2]) for line in machine.run("ss", "-Hltn").splitlines()}
             # Each connection to a passive port is forwarded and logged.
             listening -= PASSIVE_PORTS
@@ -197,17 +222,12 @@ class Example(Scenario):
     def firewall(self):
         node = self.nodes[0]
         self.check_ports()
-        assert open_ports(PARTNER, VIRTUAL_ADDRESS, [22, 443, 9090]) == {443}
 
         for address in (ADMINISTRATOR_V6, PARTNER_V6):
             run("ip", "address", "replace", f"{address}/64", "dev", "site", "nodad")
         node.run("ip", "address", "replace", "fd00::1/64", "dev", "eth0", "nodad")
         assert open_ports(ADMINISTRATOR_V6, "fd00::1", [22])
         assert not open_ports(PARTNER_V6, "fd00::1", [22])
-
-        for balancer in self.balancers:
-            connect = "import socket, sys; print(*(port for port in (3903, 8443, 8444) if not socket.socket().connect_ex((sys.argv[1], port))))"
-            assert balancer.run("python3", "-c", connect, node.address).split() == ["8444"]
 
         node.run("argosy", "service", "create", "added", "--port", "2222", "--host-key", "ed25519", "--wait")
         eventually("the new service", lambda: ":2222 " in node.run("ss", "-Hltn"))
@@ -248,9 +268,52 @@ class Example(Scenario):
             leader.run("systemctl", "start", "argosy")
         self.members(leader)
 
+    def passive_address(self):
+        """Returns the address in the reply to PASV."""
+        context = ssl.create_default_context(cafile=self.folder / "files.crt")
+        with ftplib.FTP_TLS(PUBLIC_HOST, "alice", PASSWORD, context=context, timeout=clients.TRANSFER_TIMEOUT) as session:
+            session.prot_p()
+            return ftplib.parse227(session.sendcmd("PASV"))[0]
+
+    def serve(self):
+        """Each node serves the public name, and clients pass over a drained node without a load balancer."""
+        assert self.playbook("configure").succeeds() == 0
+        for node, public_address in zip(self.nodes, PUBLIC_ADDRESSES):
+            self.publish(node.address)
+            eventually(f"transfers on {node.name}", self.client.check_all_protocols)
+            assert (announced := self.passive_address()) == public_address, announced
+
+        nodes = {node.address: node for node in self.nodes}
+        self.publish(*nodes)
+        resolved = [entry[4][0] for entry in socket.getaddrinfo(PUBLIC_HOST, 443, type=socket.SOCK_STREAM)]
+        assert set(resolved) == nodes.keys(), resolved
+        first = nodes[resolved[0]]
+        first.run("argosy", "node", "drain")
+        try:
+            eventually("closed ports", lambda: not open_ports(PARTNER, first.address, SERVICE_PORTS))
+            self.client.check_all_protocols()
+        finally:
+            first.run("argosy", "node", "undrain")
+        self.members(first)
+
+    def add_balancers(self):
+        """The clients keep their name, host keys and certificate. All later stages have the load balancers."""
+        boot(*(machine for machine in self.balancers if not machine.root.exists()))
+        self.playbook("install").succeeds()
+        self.active_balancer()
+        self.publish(VIRTUAL_ADDRESS)
+        eventually("transfers through a load balancer", self.client.check_all_protocols)
+        assert (announced := self.passive_address()) == BALANCER_PUBLIC_ADDRESS, announced
+
+        self.check_ports()
+        assert open_ports(PARTNER, VIRTUAL_ADDRESS, [22, 443, 9090]) == {443}
+        for balancer in self.balancers:
+            connect = "import socket, sys; print(*(port for port in (3903, 8443, 8444) if not socket.socket().connect_ex((sys.argv[1], port))))"
+            assert balancer.run("python3", "-c", connect, self.nodes[0].address).split() == ["8444"]
+
     def sftp(self, account, script):
         options = ["BatchMode=no", f"UserKnownHostsFile={self.folder}/known_hosts", f"BindAddress={PARTNER}"]
-        command = ["sshpass", "-e", "sftp", *(f"-o{option}" for option in options), "-P2022", "-b-", f"{account}@{VIRTUAL_ADDRESS}"]
+        command = ["sshpass", "-e", "sftp", *(f"-o{option}" for option in options), "-P2022", "-b-", f"{account}@{PUBLIC_HOST}"]
         run(*command, input=script, env={**os.environ, "SSHPASS": PASSWORD})
 
     def upload_folder(self, name):

@@ -62,7 +62,7 @@ fn ansible_operates_a_cluster_under_load() {
 }
 
 #[test]
-#[ignore = "full: installs the example on five machines, and restores it on new ones"]
+#[ignore = "full: installs the example on three machines, adds load balancers, and restores it on new machines"]
 fn example_passes_the_doctor_and_is_restored_with_its_files() {
     run_scenario("example.py");
 }

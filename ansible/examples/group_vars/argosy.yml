@@ -13,6 +13,7 @@ argosy_file_backup_environment:
   AWS_ACCESS_KEY_ID: "{{ vault_backup_key_id }}"
   AWS_SECRET_ACCESS_KEY: "{{ vault_backup_secret_key }}"
 
+# Empty without balancers.yml.
 load_balancers: "{{ groups.argosy_haproxy | map('extract', hostvars, 'ansible_host') | list }}"
 
 # The playbook also creates the storage `replicated`, on Garage.
@@ -81,10 +82,17 @@ argosy_objects:
       port: 21
       tls: { certificates: [files] }
       proxy_networks: "{{ load_balancers }}"
+      # A data connection must reach the node that has its control connection.
       nodes:
-        node-1: { passive_ports: "{{ hostvars['node-1'].argosy_passive_ports }}" }
-        node-2: { passive_ports: "{{ hostvars['node-2'].argosy_passive_ports }}" }
-        node-3: { passive_ports: "{{ hostvars['node-3'].argosy_passive_ports }}" }
+        node-1:
+          passive_address: "{{ balancer_public_address | default(hostvars['node-1'].public_address) }}"
+          passive_ports: "{{ hostvars['node-1'].argosy_passive_ports }}"
+        node-2:
+          passive_address: "{{ balancer_public_address | default(hostvars['node-2'].public_address) }}"
+          passive_ports: "{{ hostvars['node-2'].argosy_passive_ports }}"
+        node-3:
+          passive_address: "{{ balancer_public_address | default(hostvars['node-3'].public_address) }}"
+          passive_ports: "{{ hostvars['node-3'].argosy_passive_ports }}"
 
   - kind: account
     name: alice

@@ -1,4 +1,5 @@
 ---
+# Used only with balancers.yml.
 argosy_haproxy_services:
   - { name: sftp, port: 2022, node_port: 2022 }
   - { name: https, port: 443, node_port: 443 }
