@@ -30,6 +30,7 @@ WAIT_TIMEOUT = 120
 POLL_INTERVAL = 0.25
 
 # Exit codes of `argosy`.
+CONFLICT = 3
 PARTIAL = 6
 
 

@@ -95,10 +95,20 @@ def apply(stored, spec, key):
     if spec.get("garage"):
         spec["garage"] = {**spec["garage"], "admin_token": create_token()}
 
+    def save(revision, **options):
+        name = {"kind": "storage", "name": stored["name"]}
+        document = {"objects": [{**name, "spec": spec}], "expected": [{**name, "revision": revision}]}
+        return node.argosy("apply", "--file", "-", stdin=json.dumps(document), **options)
+
     # The precondition protects a change that was made after the storage was read.
-    name = {"kind": "storage", "name": stored["name"]}
-    document = {"objects": [{**name, "spec": spec}], "expected": [{**name, "revision": stored["revision"]}]}
-    node.argosy("apply", "--file", "-", stdin=json.dumps(document))
+    if save(stored["revision"], accept=(0, node.CONFLICT)).returncode == 0:
+        return
+
+    # After a restore, the cluster seals each secret with a new data key, which changes only the revision.
+    latest = node.query("storage", "show", stored["name"])
+    if latest["spec"] != stored["spec"]:
+        raise node.NodeError(f"the storage {stored['name']} was changed meanwhile; run the playbook again")
+    save(latest["revision"])
 
 
 def connect(stored, hosts):
