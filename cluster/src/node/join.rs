@@ -324,13 +324,21 @@ async fn request_join(token: &JoinToken, request: &JoinRequestV1) -> Result<Join
         }
     }
 
+    let is_loopback = |address: &PeerAddress| address.ip().is_some_and(|ip| ip.is_loopback());
+    let hint = if token.addresses.iter().all(is_loopback) {
+        "check that the cluster is running; to join from another machine, change its loopback `peer_address` in \
+         argosy.toml, restart it and create a new token"
+    } else {
+        "check that the cluster is running and reachable from this machine, and create a new token if the cluster \
+         CA was rotated"
+    };
+
     Err(NodeError::new(Message::hinted(
         format!(
             "none of the token's {} addresses accepted the join request (last error: {last_error})",
             token.addresses.len()
         ),
-        "check that the cluster is running and reachable from this machine, and create a new token if the cluster \
-         CA was rotated",
+        hint,
     )))
 }
 
