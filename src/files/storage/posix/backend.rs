@@ -212,7 +212,7 @@ impl Backend for PosixBackend {
             let resolved = context.resolve(mounted, true)?;
             context.caller.policy.authorize_stat(&resolved.path)?;
 
-            // Anything else is on the file system of its parent. It may be only a staged upload, or unfit to be opened.
+            // Anything else is on the file system of its parent. It may be only a staged upload, or impossible to open.
             let file_type = resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type);
             match file_type {
                 Some(crate::FileType::Folder) => resolved.root.space(&resolved.rel),
