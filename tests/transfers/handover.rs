@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Fixture, await_file, await_names, names, put_object};
-use crate::support::{Cluster, Login, concurrent_guard, shared_cluster};
+use crate::support::{Cluster, Login, bucket, concurrent_guard, shared_cluster};
 
 #[test]
 fn pooled_client_finishes_its_uploads_through_any_node() {
@@ -30,6 +30,27 @@ fn pooled_client_finishes_its_uploads_through_any_node() {
         let waiting = status["waiting_files"].to_string();
         waiting.contains("in/unfinished") && waiting.contains("its sender")
     });
+}
+
+#[test]
+fn handed_over_file_in_a_bucket_does_not_pass_for_an_upload_with_the_same_content() {
+    let cluster = shared_cluster();
+    let mut fixture = Fixture::new(&cluster);
+    let grants = json!([{"allow": ["list", "mkdir", "write", "rename"]}]);
+    let home = json!({"storage": bucket::STORAGE, "folder": format!("/{}", fixture.name), "grants": grants});
+    fixture
+        .account
+        .update(&cluster, 0, json!({"home": home}))
+        .assert_enforced();
+
+    let login = Login::new(&cluster, &fixture.account, 0);
+    login.sftp("mkdir in\n").assert_ok();
+    fixture.put(json!({"source": {"storage": bucket::STORAGE, "stable_for": "1h"}, "paused": true}));
+
+    let hosts = Vec::from_iter(cluster.nodes.iter().map(|node| node.socket_addr(0).ip()));
+    login
+        .python("lookalike_uploads.py", json!({"hosts": hosts}))
+        .assert_ok();
 }
 
 #[test]

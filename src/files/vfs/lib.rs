@@ -798,8 +798,13 @@ impl Vfs {
 
         let result = Self::rename_entry(&context, from, to, overwrite).await;
         if matches!(result, Err(VfsError::Denied(Operation::Overwrite)))
-            && context.allow(Purpose::Change, to).boxed().await.is_some()
+            && let Some(replaced) = context.allow(Purpose::Change, to).boxed().await
         {
+            // In a bucket, a file that has been handed over could pass for the one that it replaces.
+            if !replaced.is_placeholder() && !context.may_remove(from).boxed().await {
+                return result;
+            }
+
             context.check_retry_file(from).boxed().await?;
             return Self::rename_entry(&context, from, to, overwrite).boxed().await;
         }

@@ -83,6 +83,8 @@ impl Draft {
             }
         }
 
+        self.context.recheck_allowance().boxed().await?;
+
         let mut exists = self.refresh().await?;
         let mut failures_without_change = 0;
         for attempt in 0..MAX_EDIT_ATTEMPTS {

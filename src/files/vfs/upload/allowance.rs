@@ -88,6 +88,17 @@ fn is_placeholder(upload: &RecentUpload) -> bool {
 }
 
 impl OpContext {
+    /// Returns whether the tracked file `placed` has taken the place of `upload`.
+    ///
+    /// A later file can have the same size, time and identity, because file systems reuse inode numbers.
+    fn is_displaced(&self, upload: &RecentUpload, placed: &Placement, purpose: Purpose) -> bool {
+        let account = self.session.object_id(&(self.inner.view)());
+        let is_foreign = placed.tracking.sender_id != account;
+        let is_handed_over = purpose == Purpose::Change && upload.has_arrived && placed.renamed_from.is_some();
+
+        placed.copy.since >= upload.handover.arrived && (is_foreign || is_handed_over)
+    }
+
     pub(crate) fn locate_mounted(&self, path: &VirtualPath) -> Option<MountedPath> {
         self.locate(path).ok()?
     }
@@ -121,11 +132,7 @@ impl OpContext {
             None => self.find_temporary_upload(&location, &file, placed.as_ref()?)?,
         };
 
-        // A later file can have the same size, time and identity, because file systems reuse inode numbers.
-        let account = self.session.object_id(&(self.inner.view)());
-        if placed
-            .is_some_and(|placed| placed.copy.since >= upload.handover.arrived && placed.tracking.sender_id != account)
-        {
+        if placed.is_some_and(|placed| self.is_displaced(&upload, &placed, purpose)) {
             return None;
         }
 
@@ -199,7 +206,7 @@ impl OpContext {
         }
     }
 
-    /// Returns whether a rename within a folder would keep a transfer from taking a file, as deleting it does.
+    /// Returns whether a rename within a folder would keep a file from being processed, as deleting it does.
     pub(crate) async fn is_withdrawal(&self, from: &VirtualPath, to: &VirtualPath) -> bool {
         let Some(mounted) = self.locate_mounted(from) else {
             return false;
@@ -213,12 +220,18 @@ impl OpContext {
                 .pending_transfers(self.storage_location(path), Some(u64::MAX))
                 .is_empty()
         };
-        if !is_selected(from) || is_selected(to) {
+        let is_hidden = !self.is_temporary_name(from) && self.is_temporary_name(to);
+        if !is_hidden && (!is_selected(from) || is_selected(to)) {
             return false;
         }
 
         let found = self.stat_stored(mounted).await;
         found.is_ok_and(|found| found.file_type == FileType::File)
+    }
+
+    /// Returns whether the account may remove the file at `path`, by a grant or because it has not handed it over.
+    pub(crate) async fn may_remove(&self, path: &VirtualPath) -> bool {
+        self.authorize(Operation::Delete, path).is_ok() || self.clone().allow(Purpose::Change, path).await.is_some()
     }
 
     /// Lets the allowance of an open file last as long as the transfers wait for `upload`.
@@ -263,10 +276,20 @@ impl OpContext {
             return Ok(());
         };
 
-        match self.stat_stored(allowance.location.mounted.clone()).await {
+        let Allowance { location, upload, .. } = &**allowance;
+        match self.stat_stored(location.mounted.clone()).await {
             Ok(current) => self.check_allowance(&current),
             Err(VfsError::NotFound) => *allowance.version.lock() = None,
             Err(error) => return Err(error),
+        }
+
+        // A rename hands a file over without changing its version. The tracker can lag, and the nodes forget.
+        if upload.has_arrived {
+            let placed = self.find_placement(stored_at(location)).await;
+            let is_displaced = placed.is_some_and(|placed| self.is_displaced(upload, &placed, allowance.purpose));
+            if is_displaced || self.is_superseded(location, upload).await {
+                *allowance.version.lock() = None;
+            }
         }
         Ok(())
     }

@@ -3,6 +3,9 @@
 //! A node remembers the latest uploads through it. It tells the transfers whenever the sender's progress changes, and the
 //! other nodes ask it about a file when the sender continues through them. Nothing here is replicated: without it, a transfer
 //! waits for `stable_for`, and the sender has only its grants.
+//!
+//! No node withdraws what another one remembers, and in a bucket two files with the same content look alike. So each upload,
+//! rename and removal leaves an entry for its location, and the latest entry counts.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -49,14 +52,14 @@ impl From<VirtualPath> for FileArrival {
 /// How far a sender is with its file. Of two values for one path, the greater one is the later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Handover {
+    /// When the file got its name. It is compared first, so that using an earlier file has no effect on a later one.
+    pub arrived: UnixMillis,
     /// When the sender last used the file.
     pub used: UnixMillis,
     /// Whether the file is there. Otherwise it has been removed, or has got another name.
     pub is_present: bool,
     /// When the sender renamed the file or left.
     pub finished: Option<UnixMillis>,
-    /// When the file got its name.
-    pub arrived: UnixMillis,
     /// The size of the file in bytes.
     pub size: u64,
 }
@@ -65,10 +68,10 @@ impl Handover {
     /// Describes a file that has arrived `now`, and whose sender is still connected.
     pub fn new(size: u64, now: UnixMillis) -> Self {
         Self {
+            arrived: now,
             used: now,
             is_present: true,
             finished: None,
-            arrived: now,
             size,
         }
     }
@@ -98,10 +101,10 @@ pub enum Departure {
     Close,
 }
 
-/// A file that an account has recently written or renamed.
+/// A file that an account has recently written, renamed or removed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RecentUpload {
-    /// `None` if some of the content may be another sender's.
+    /// `None` if the file is gone, or some of its content may be another sender's.
     version: Option<FileVersion>,
     pub tracking: Option<Tracking>,
     pub handover: Handover,
@@ -340,16 +343,24 @@ impl OpContext {
 
     /// Notes that the file at `location` has been removed or renamed.
     pub(crate) fn note_removal(&self, location: StoragePath) {
-        if let Some(account) = self.account_object()
-            && let Some(uploads) = self.inner.recent_uploads.0.lock().accounts.get_mut(&account)
-        {
-            uploads.by_location.remove(&location);
-        }
-
+        let now = self.inner.clock.now();
         let handover = Handover {
             is_present: false,
-            ..Handover::new(0, self.inner.clock.now())
+            ..Handover::new(0, now)
         };
+
+        if let Some(account) = self.account_object() {
+            let removed = RecentUpload {
+                version: None,
+                tracking: None,
+                handover,
+                has_arrived: false,
+                is_handed_over: false,
+            };
+            let mut table = self.inner.recent_uploads.0.lock();
+            table.insert(account, location.clone(), removed, now);
+        }
+
         self.inner.announce_handover(location, handover);
     }
 
@@ -371,6 +382,30 @@ impl OpContext {
         self.inner.announce_handover(location, handover);
     }
 
+    /// Returns what the other nodes remember about an account and a location.
+    async fn ask_others(&self, question: &(ObjectId, StoragePath)) -> Vec<RecentUpload> {
+        let Some(node) = &self.inner.hooks.node else {
+            return Vec::new();
+        };
+
+        let responses = node.call_others(ROUTE, question, RECENT_UPLOAD_QUERY_TIMEOUT).await;
+        Vec::from_iter(responses.into_iter().filter_map(|response| response.result.ok()?))
+    }
+
+    /// Returns whether the account has removed `upload` from `location`, or handed over a later file there.
+    pub(super) async fn is_superseded(&self, location: &Location, upload: &RecentUpload) -> bool {
+        let Some(question) = self.account_object().zip(stored_at(location)) else {
+            return true;
+        };
+
+        let mut known = self.ask_others(&question).await;
+        known.extend(self.inner.recent_upload(question.0, &question.1));
+
+        known.iter().any(|other| {
+            other.handover.arrived > upload.handover.arrived && (other.is_handed_over || other.version.is_none())
+        })
+    }
+
     /// Returns what the nodes remember about `file`, which is or was at `location`, if the account has uploaded it.
     pub(crate) async fn find_upload(
         &self,
@@ -387,15 +422,16 @@ impl OpContext {
 
         // Only a change needs the latest state, because the file may have been handed over through another node.
         let is_answered = purpose != Purpose::Change && known.iter().any(|upload| upload.is(location, file));
-        if let Some(node) = &self.inner.hooks.node
-            && !is_answered
-        {
-            let responses = node.call_others(ROUTE, &question, RECENT_UPLOAD_QUERY_TIMEOUT).await;
-            known.extend(responses.into_iter().filter_map(|response| response.result.ok()?));
+        if !is_answered {
+            known.extend(self.ask_others(&question).await);
         }
 
-        let matching = known.iter().filter(|upload| upload.is(location, file));
-        let mut upload = matching.max_by_key(|upload| upload.handover)?.clone();
+        let relevant = known
+            .iter()
+            .filter(|upload| upload.version.is_none() || upload.is(location, file));
+        let mut upload = relevant.max_by_key(|upload| upload.handover)?.clone();
+        upload.version?;
+
         for other in &known {
             if other.tracking == upload.tracking {
                 upload.is_handed_over |= other.is_handed_over;
@@ -432,6 +468,7 @@ impl OpContext {
         let mut upload = self.find_upload(&from, file, purpose).await?;
         upload.is_handed_over = self.changeable_until(&from, &upload).is_none();
         upload.has_arrived = false;
+        upload.handover.arrived = now;
 
         let tracking = upload.tracking.clone();
         self.remember_upload(&renamed.location, upload);

@@ -9,6 +9,9 @@ use super::pattern::{Scope, Syntax};
 use super::restrictions::{deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::FieldError;
 
+/// Starts the names of Argosy's own work files. No transfer takes such a file, so it is temporary with any patterns.
+const RESERVED_PREFIX: &[u8] = b".argosy-";
+
 /// The documentation of file events names the client behind each pattern.
 const DEFAULT_PATTERNS: [(Syntax, &str); 15] = [
     (Syntax::Glob, "*.filepart"),
@@ -35,7 +38,7 @@ pub struct TemporaryNames(Arc<[Pattern]>);
 impl TemporaryNames {
     /// Returns whether `name`, the last component of a path, is temporary.
     pub fn contains(&self, name: &[u8]) -> bool {
-        self.0.iter().any(|pattern| pattern.matches(name))
+        name.starts_with(RESERVED_PREFIX) || self.0.iter().any(|pattern| pattern.matches(name))
     }
 
     pub(crate) fn validate(&self) -> Result<(), FieldError> {
@@ -80,6 +83,7 @@ mod tests {
             ".in.a.csv",
             "~$a.docx",
             "._a.csv",
+            ".argosy-a",
         ] {
             assert!(names.contains(name.as_bytes()), "{name}");
         }

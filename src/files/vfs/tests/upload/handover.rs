@@ -285,6 +285,32 @@ async fn open_file_cannot_change_what_has_been_handed_over_or_replaced_since() {
 }
 
 #[tokio::test]
+async fn open_file_cannot_change_what_a_rename_has_handed_over() {
+    for (options, is_synced) in [(writing(), false), (resuming(), false), (resuming(), true)] {
+        let inbox = Inbox::new();
+        let alice = &inbox.alice;
+        inbox.grant_rename();
+
+        alice.upload("/a", b"old").await.unwrap();
+        let file = alice.open("/a", &options).await.unwrap();
+        file.write_at(0, Bytes::from("old and new")).await.unwrap();
+
+        // Another node does not see the open file.
+        std::fs::rename(inbox.fixture.on_disk("a"), inbox.fixture.on_disk("b")).unwrap();
+        inbox.wait(1);
+        alice.rename("/b", "/a", false).await.unwrap();
+
+        let result = if is_synced {
+            file.sync().await
+        } else {
+            file.commit().await
+        };
+        assert!(result.is_err(), "{options:?} {is_synced}");
+        assert_eq!(inbox.fixture.read_file("a").unwrap(), b"old");
+    }
+}
+
+#[tokio::test]
 async fn slow_replacement_keeps_the_transfer_waiting() {
     let inbox = Inbox::new();
     inbox.alice.upload("/a", b"").await.unwrap();
@@ -317,6 +343,16 @@ async fn rename_grant_does_not_withdraw_what_has_been_handed_over() {
         Err(VfsError::Denied(Operation::Delete))
     );
     assert_eq!(alice.rename("/b", "/c", false).await, Ok(()));
+
+    alice.upload("/same", b"2").await.unwrap();
+    let replaced = alice.rename("/c", "/same", true).await;
+    assert_eq!(replaced, Err(VfsError::Denied(Operation::Overwrite)));
+
+    alice.upload("/without-a-transfer.log", b"3").await.unwrap();
+    for hidden in ["/d.tmp", "/.argosy-d"] {
+        let renamed = alice.rename("/without-a-transfer.log", hidden, false).await;
+        assert_eq!(renamed, Err(VfsError::Denied(Operation::Delete)));
+    }
 }
 
 #[tokio::test]
