@@ -138,7 +138,8 @@ impl BulkReader {
     }
 }
 
-#[cfg(all(test, target_os = "linux", not(feature = "portable")))]
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod tests {
     use std::future::poll_fn;
     use std::time::Duration;
