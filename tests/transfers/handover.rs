@@ -1,5 +1,6 @@
 //! Tests that a transfer takes each upload once, when its sender is done with it.
 
+use argosy_storage::testing::{Flavor, ObjectServer};
 use serde_json::json;
 
 use super::{Fixture, await_file, await_names, names, put_object};
@@ -34,18 +35,25 @@ fn pooled_client_finishes_its_uploads_through_any_node() {
 
 #[test]
 fn handed_over_file_in_a_bucket_does_not_pass_for_an_upload_with_the_same_content() {
-    let cluster = shared_cluster();
-    let mut fixture = Fixture::new(&cluster);
-    let grants = json!([{"allow": ["list", "mkdir", "write", "rename"]}]);
-    let home = json!({"storage": bucket::STORAGE, "folder": format!("/{}", fixture.name), "grants": grants});
-    fixture
-        .account
-        .update(&cluster, 0, json!({"home": home}))
-        .assert_enforced();
+    let _guard = concurrent_guard();
+    let files = ObjectServer::shared(Flavor::Minio).bucket();
+    let cluster = bucket::start_cluster(3, &files.spec());
 
-    let login = Login::new(&cluster, &fixture.account, 0);
+    let mut account = bucket::create_account(&cluster);
+    let login = Login::new(&cluster, &account, 0);
     login.sftp("mkdir in\n").assert_ok();
-    fixture.put(json!({"source": {"storage": bucket::STORAGE, "stable_for": "1h"}, "paused": true}));
+
+    let transfer = json!({
+        "source": {"storage": bucket::STORAGE, "path": format!("/{}/in", account.name), "stable_for": "1h"},
+        "destinations": [{"storage": bucket::STORAGE, "path": "/out"}],
+        "after": "delete",
+        "paused": true,
+    });
+    put_object(&cluster, "transfers/route", &transfer);
+
+    let mut home = account.spec["home"].clone();
+    home["grants"] = json!([{"allow": ["list", "write", "rename"]}]);
+    account.update(&cluster, 0, json!({"home": home})).assert_enforced();
 
     let hosts = Vec::from_iter(cluster.nodes.iter().map(|node| node.socket_addr(0).ip()));
     login
