@@ -295,10 +295,11 @@ async fn open_file_cannot_change_what_a_rename_has_handed_over() {
         let file = alice.open("/a", &options).await.unwrap();
         file.write_at(0, Bytes::from("old and new")).await.unwrap();
 
-        // Another node does not see the open file.
+        // The file is renamed through another node, and back through this one.
         std::fs::rename(inbox.fixture.on_disk("a"), inbox.fixture.on_disk("b")).unwrap();
         inbox.wait(1);
-        alice.rename("/b", "/a", false).await.unwrap();
+        let other = User::new(&inbox.fixture, &alice.vfs, "alice");
+        other.rename("/b", "/a", false).await.unwrap();
 
         let result = if is_synced {
             file.sync().await
