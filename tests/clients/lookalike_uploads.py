@@ -1,5 +1,6 @@
 """Tries to change files that it has handed over, by making a node mistake them for other uploads with the same content."""
 
+import contextlib
 import io
 
 from client import ARGS, connect_sftp, expect_error
@@ -16,6 +17,12 @@ def hand_over(name):
     first.rename(name + ".part", name)
 
 
+def try_to_append(handle):
+    """The write or the close can fail, and paramiko ignores the latter. The sizes are checked at the end."""
+    with contextlib.suppress(PermissionError), handle:
+        handle.write(b" and more")
+
+
 hand_over("in/a")
 put(second, "in/decoy")
 expect_error(lambda: third.posix_rename("in/a", "in/decoy"), "replacing an upload with a handed-over file", PermissionError)
@@ -25,17 +32,14 @@ handle = second.open("in/decoy", "a")
 third.remove("in/decoy")
 first.rename("in/a", "in/decoy")
 expect_error(lambda: second.remove("in/decoy"), "removing a handed-over file", PermissionError)
-handle.write(b" and more")
-handle.close()
+try_to_append(handle)
 
 put(first, "in/b")
 handle = second.open("in/b", "a")
 third.rename("in/b", "in/c")
 third.rename("in/c", "in/b")
-handle.write(b" and more")
-handle.close()
+try_to_append(handle)
 expect_error(lambda: second.remove("in/b"), "removing a file after a late write", PermissionError)
 
-# paramiko ignores the result of a close.
 sizes = {entry.filename: entry.st_size for entry in first.listdir_attr("in")}
 assert sizes == {"b": 5, "decoy": 5}, sizes
