@@ -2,7 +2,7 @@
 //!
 //! The `pgp` crate only parses keys. Self-signatures, key flags, expiry and revocation are checked here.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::time::Duration;
 
 use argosy_util::error::explained;
@@ -20,8 +20,8 @@ use pgp::packet::{
     Packet, PacketParser, PubKeyInner, PublicSubkey, Signature, SignatureType, Subpacket, SubpacketData,
 };
 use pgp::types::{
-    CompressionAlgorithm, DecryptionKey, ExpirationDuration, KeyDetails, KeyVersion, Password, PublicParams, S2kParams,
-    SecretParams, SignedUser, SigningKey, StringToKey, Tag, VerifyingKey,
+    CompressionAlgorithm, DecryptionKey, ExpirationDuration, KeyDetails, KeyVersion, Mpi, Password, PublicParams,
+    S2kParams, SecretParams, SignedUser, SigningKey, StringToKey, Tag, VerifyingKey,
 };
 use zeroize::Zeroizing;
 
@@ -580,11 +580,23 @@ fn read_blocks(armored: &str) -> Result<Vec<KeyBlock>, KeyError> {
 fn read_block(mut rest: &[u8]) -> Result<KeyBlock, KeyError> {
     let mut packets = Vec::new();
     while !rest.iter().copied().all(is_filler) {
-        let parsed = PacketParser::new(rest).next().ok_or(KeyError::Invalid)?;
+        let packet = rest;
         let mut reader = PacketParser::new(&mut rest).next_owned().ok_or(KeyError::Invalid)??;
         let mut body = Zeroizing::new(Vec::new());
         reader.read_to_end(&mut body).map_err(invalid)?;
-        match (reader.packet_header().tag(), parsed) {
+
+        let tag = reader.packet_header().tag();
+        let is_key = matches!(
+            tag,
+            Tag::PublicKey | Tag::PublicSubkey | Tag::SecretKey | Tag::SecretSubkey
+        );
+        let parsed = if is_key && has_uneven_dsa_parameters(&body) == Some(true) {
+            Err(io::Error::from(io::ErrorKind::InvalidData).into())
+        } else {
+            PacketParser::new(packet).next().ok_or(KeyError::Invalid)?
+        };
+
+        match (tag, parsed) {
             (Tag::Trust | Tag::Marker | Tag::Padding, _) | (Tag::SecretSubkey | Tag::UserAttribute, Err(_)) => {}
             (_, Ok(packet)) => packets.push(packet),
             (Tag::PublicKey | Tag::SecretKey, Err(_)) => {
@@ -600,6 +612,28 @@ fn read_block(mut rest: &[u8]) -> Result<KeyBlock, KeyError> {
     }
     let is_private = packets.iter().any(|packet| matches!(packet, Packet::SecretKey(_)));
     Ok(KeyBlock { packets, is_private })
+}
+
+/// Returns whether the body of a key packet is a DSA key whose `g` or `y` has fewer machine words than `p`. The library
+/// panics on such a key. Returns `None` if the body is too short (RFC 9580, sections 5.5.2 and 5.5.5.2).
+fn has_uneven_dsa_parameters(body: &[u8]) -> Option<bool> {
+    let (algorithm_offset, parameters_offset) = match body.first()? {
+        2 | 3 => (7, 8),
+        4 => (5, 6),
+        _ => (5, 10),
+    };
+    if PublicKeyAlgorithm::from(*body.get(algorithm_offset)?) != PublicKeyAlgorithm::DSA {
+        return Some(false);
+    }
+
+    let mut parameters = body.get(parameters_offset..)?;
+    let mut next_length = || {
+        let number = Mpi::try_from_reader(&mut parameters).ok()?;
+        Some(number.len().div_ceil(size_of::<usize>()))
+    };
+
+    let (p, _q, g, y) = (next_length()?, next_length()?, next_length()?, next_length()?);
+    Some(g != p || y != p)
 }
 
 /// Returns whether a key remains usable without the packet that caused `error`.
