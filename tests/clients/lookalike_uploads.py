@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import threading
 
 from client import ARGS, connect_sftp, expect_error
 
@@ -43,3 +44,22 @@ expect_error(lambda: second.remove("in/b"), "removing a file after a late write"
 
 sizes = {entry.filename: entry.st_size for entry in first.listdir_attr("in")}
 assert sizes == {"b": 5, "decoy": 5}, sizes
+
+
+def try_to_rename(client, old, new):
+    with contextlib.suppress(OSError):
+        client.rename(old, new)
+
+
+# One node finds nothing that it would hide, while another gives the name to a handed-over file.
+for number in range(20):
+    hand_over(f"in/{number}")
+    free = f"in/free-{number}"
+    moving = threading.Thread(target=try_to_rename, args=(first, f"in/{number}", free))
+
+    moving.start()
+    while moving.is_alive():
+        try_to_rename(second, free, free + ".tmp")
+
+hidden = [name for name in first.listdir("in") if name.endswith(".tmp")]
+assert not hidden, hidden

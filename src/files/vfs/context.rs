@@ -34,6 +34,8 @@ pub(super) struct OpContext {
     pub(super) edit_permission: Option<Operation>,
     /// The account's own uploads, on which `write` replaces other permissions.
     pub(super) allowances: Vec<Arc<Allowance>>,
+    /// The names at which the account's other operations must not interfere.
+    pub(super) intents: Vec<Arc<crate::upload::contention::IntentGuard>>,
     /// Whether the client never comes back to a file that has arrived.
     pub(super) hands_over_at_once: bool,
     pub(super) partial_view: PartialView,
@@ -147,6 +149,7 @@ impl OpContext {
             denies_overwrite: false,
             edit_permission: None,
             allowances: Vec::new(),
+            intents: Vec::new(),
             hands_over_at_once: false,
             partial_view: PartialView::Hidden,
             tracking: None,

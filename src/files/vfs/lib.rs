@@ -147,6 +147,7 @@ struct Inner {
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
     recent_uploads: upload::handover::RecentUploads,
+    intents: Arc<upload::contention::Intents>,
     open_uploads: Arc<upload::open::OpenUploads>,
     /// The accounts of partners whose folders this node has found.
     checked_accounts: Mutex<BTreeSet<ObjectId>>,
@@ -218,6 +219,7 @@ impl Vfs {
                 background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
                 recent_uploads: Default::default(),
+                intents: Arc::default(),
                 open_uploads: Arc::default(),
                 checked_accounts: Mutex::default(),
                 scan_turns: Mutex::default(),
@@ -371,6 +373,9 @@ impl Vfs {
         {
             context.remember_upload(&allowance.location, allowance.upload.clone());
             context.note_use(&allowance.location);
+
+            // An open file holds its name only while it is being published.
+            context.intents.clear();
             result = Self::open_file(&context, path, options).boxed().await;
         }
 
@@ -644,7 +649,7 @@ impl Vfs {
 
         let path = &allowance.location.mounted.path;
         let context = context.for_new_operation().without_client().about(path).await;
-        if context.recheck_allowance().await.is_ok()
+        if let Ok(_changing) = context.recheck_allowance().await
             && let Ok(size) = Self::remove_file(&context, path, allowance.version()).await
         {
             let mut event = context.describe(FileVerb::Deleted, path, None, None);
@@ -757,7 +762,10 @@ impl Vfs {
                 .clone()
                 .change(async move {
                     let placed = context.find_placement(context.storage_location(&from)).await;
-                    let result = Self::rename_with_allowances(context.clone(), &from, &to, overwrite).await;
+
+                    // This holds the names until the other nodes can learn that the file has a new one.
+                    let mut renaming = context.clone();
+                    let result = Self::rename_with_allowances(&mut renaming, &from, &to, overwrite).await;
                     context
                         .record_new_name((FileVerb::Renamed, ArrivalRoute::Rename), (&from, &to), placed, result)
                         .await
@@ -784,19 +792,21 @@ impl Vfs {
 
     /// Renames an entry. Its source and the file that it replaces can be uploads that the account has not handed over.
     async fn rename_with_allowances(
-        mut context: OpContext,
+        context: &mut OpContext,
         from: &VirtualPath,
         to: &VirtualPath,
         overwrite: bool,
     ) -> Result<NewName, VfsError> {
         if context.authorize(Operation::Rename, from).is_err() {
             context.allow(Purpose::Change, from).boxed().await;
-        } else if context.is_withdrawal(from, to).boxed().await {
+        } else if context.is_withdrawal(from, to).boxed().await? {
             context.allow(Purpose::Change, from).boxed().await;
             context.authorize(Operation::Delete, from)?;
         }
 
-        let result = Self::rename_entry(&context, from, to, overwrite).await;
+        context.declare_rename(from, to).boxed().await?;
+
+        let result = Self::rename_entry(context, from, to, overwrite).await;
         if matches!(result, Err(VfsError::Denied(Operation::Overwrite)))
             && let Some(replaced) = context.allow(Purpose::Change, to).boxed().await
         {
@@ -806,7 +816,7 @@ impl Vfs {
             }
 
             context.check_retry_file(from).boxed().await?;
-            return Self::rename_entry(&context, from, to, overwrite).boxed().await;
+            return Self::rename_entry(context, from, to, overwrite).boxed().await;
         }
         result
     }

@@ -147,10 +147,14 @@ impl OpenFileInner {
             upload.scan(self.writer()?).await?;
             upload.recheck_allowance().boxed().await
         };
-        if let Err(error) = check.await {
-            self.settle_in_place(self.file.state(), None);
-            return Err(self.refuse(error, self.keeps_partial()).await);
-        }
+        let _changing = match check.await {
+            Ok(changing) => changing,
+            Err(error) => {
+                self.settle_in_place(self.file.state(), None);
+                return Err(self.refuse(error, self.keeps_partial()).await);
+            }
+        };
+
         match self.kind {
             FileKind::Edit => self.writer()?.commit().await,
             _ => self.commit_charged().await,

@@ -14,6 +14,7 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::{Attributes, FileType, FileVersion, Location, MountedPath, Policy};
 use parking_lot::Mutex;
 
+use super::contention::Action;
 use super::handover::{RecentUpload, has_version};
 use super::retry::AcknowledgedContent;
 use crate::VfsError;
@@ -123,9 +124,12 @@ impl OpContext {
     /// Allows this operation to use the file at `path` for `purpose`, if it is the account's own upload.
     pub(crate) async fn allow(&mut self, purpose: Purpose, path: &VirtualPath) -> Option<Arc<Allowance>> {
         let mounted = self.locate_authorized(Operation::Write, path).ok()?;
-        let file = self.stat_stored(mounted.clone()).await.ok()?;
-        let location = self.resolve(mounted).await;
+        let location = self.resolve(mounted.clone()).await;
+        if purpose == Purpose::Change {
+            self.declare(Action::Change, &location).await.ok()?;
+        }
 
+        let file = self.stat_stored(mounted).await.ok()?;
         let placed = self.find_placement(stored_at(&location)).await;
         let upload = match self.find_upload(&location, &file, purpose).await {
             Some(upload) => upload,
@@ -207,12 +211,12 @@ impl OpContext {
     }
 
     /// Returns whether a rename within a folder would keep a file from being processed, as deleting it does.
-    pub(crate) async fn is_withdrawal(&self, from: &VirtualPath, to: &VirtualPath) -> bool {
+    pub(crate) async fn is_withdrawal(&mut self, from: &VirtualPath, to: &VirtualPath) -> Result<bool, VfsError> {
         let Some(mounted) = self.locate_mounted(from) else {
-            return false;
+            return Ok(false);
         };
         if from.parent() != to.parent() || self.authorize(Operation::Delete, from).is_ok() {
-            return false;
+            return Ok(false);
         }
 
         let is_selected = |path| {
@@ -222,11 +226,31 @@ impl OpContext {
         };
         let is_hidden = !self.is_temporary_name(from) && self.is_temporary_name(to);
         if !is_hidden && (!is_selected(from) || is_selected(to)) {
-            return false;
+            return Ok(false);
         }
 
-        let found = self.stat_stored(mounted).await;
-        found.is_ok_and(|found| found.file_type == FileType::File)
+        // Even if no file is there, one could get the name before the rename starts.
+        let location = self.resolve(mounted.clone()).await;
+        self.declare(Action::Change, &location).await?;
+
+        match self.stat_stored(mounted).await {
+            Ok(found) => Ok(found.file_type == FileType::File),
+            Err(VfsError::NotFound) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Declares a rename, unless its source cannot be a file that the account has handed over and may not remove.
+    pub(crate) async fn declare_rename(&mut self, from: &VirtualPath, to: &VirtualPath) -> Result<(), VfsError> {
+        if self.is_temporary_name(from) || self.authorize(Operation::Delete, from).is_ok() {
+            return Ok(());
+        }
+        let Ok(mounted) = self.locate_authorized(Operation::Rename, to) else {
+            return Ok(());
+        };
+
+        let location = self.resolve(mounted).await;
+        self.declare(Action::MoveIn, &location).await
     }
 
     /// Returns whether the account may remove the file at `path`, by a grant or because it has not handed it over.
@@ -271,12 +295,17 @@ impl OpContext {
     }
 
     /// Looks at the file that an upload is about to replace under an allowance.
-    pub(crate) async fn recheck_allowance(&self) -> Result<(), VfsError> {
+    ///
+    /// The caller must keep the returned context until the upload is published, because it holds the name.
+    pub(crate) async fn recheck_allowance(&self) -> Result<Option<Box<Self>>, VfsError> {
         let Some(allowance) = self.allowances.first() else {
-            return Ok(());
+            return Ok(None);
         };
 
         let Allowance { location, upload, .. } = &**allowance;
+        let mut changing = Box::new(self.clone());
+        changing.declare(Action::Change, location).await?;
+
         match self.stat_stored(location.mounted.clone()).await {
             Ok(current) => self.check_allowance(&current),
             Err(VfsError::NotFound) => *allowance.version.lock() = None,
@@ -291,7 +320,7 @@ impl OpContext {
                 *allowance.version.lock() = None;
             }
         }
-        Ok(())
+        Ok(Some(changing))
     }
 
     /// Runs a change of attributes, for which `write` is enough on the account's own upload.

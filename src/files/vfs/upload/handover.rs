@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::allowance::Purpose;
+use super::contention;
 use crate::context::OpContext;
 use crate::events::tracking::stored_at;
 use crate::limits::{MAX_HANDOVER_DELAY, MAX_RECENT_UPLOADS, RECENT_UPLOAD_QUERY_TIMEOUT, RECENT_UPLOAD_TTL};
@@ -239,6 +240,9 @@ impl Vfs {
     pub fn add_route(&self, router: &mut PeerRouter) {
         router.add(ROUTE, self, |vfs, _, (account, location)| async move {
             Ok(vfs.inner.recent_upload(account, &location))
+        });
+        router.add(contention::ROUTE, self, |vfs, _, intent| async move {
+            Ok(vfs.inner.intents.count(&intent) > 0)
         });
         router.add(OPEN_UPLOADS, self, |vfs, _, accounts| async move {
             Ok(vfs.inner.open_uploads.list(&accounts))

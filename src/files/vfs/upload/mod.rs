@@ -1,6 +1,7 @@
 //! What applies only to uploads: resuming them, scanning them, and setting attributes after them.
 
 pub(super) mod allowance;
+pub(crate) mod contention;
 pub(crate) mod handover;
 pub(crate) mod open;
 pub(crate) mod owner;

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::tests::fixture::{Fixture, User, account, grant, mount, name, path, resuming, writing};
+use crate::upload::allowance::Purpose;
 use crate::{AttributeChange, Departure, Handover, HashAlgorithm, HashRequest, OpenOptions, VfsError, VfsHooks};
 
 /// `alice` and `bob` can only write, to the same folder. A transfer with the default times takes its files, except `*.log`.
@@ -354,6 +355,63 @@ async fn rename_grant_does_not_withdraw_what_has_been_handed_over() {
         let renamed = alice.rename("/without-a-transfer.log", hidden, false).await;
         assert_eq!(renamed, Err(VfsError::Denied(Operation::Delete)));
     }
+}
+
+#[tokio::test]
+async fn handed_over_file_does_not_take_a_name_that_is_being_changed() {
+    for how in ["remove", "hide", "publish"] {
+        let inbox = Inbox::new();
+        let alice = &inbox.alice;
+        inbox.grant_rename();
+
+        alice.upload("/order", b"1").await.unwrap();
+        inbox.leave(Departure::Logout);
+        alice.upload("/decoy", b"1").await.unwrap();
+
+        // The change has been authorized, and has not reached the storage yet.
+        let decoy = path("/decoy");
+        let mut changing = alice.vfs.context(&alice.session);
+        if how == "hide" {
+            alice.vfs.remove(&alice.session, &decoy).await.unwrap();
+            assert_eq!(changing.is_withdrawal(&decoy, &path("/decoy.tmp")).await, Ok(false));
+        } else {
+            changing.allow(Purpose::Change, &decoy).await.unwrap();
+            if how == "publish" {
+                changing.intents.clear();
+                changing = *changing.recheck_allowance().await.unwrap().unwrap();
+            }
+            alice.vfs.remove(&alice.session, &decoy).await.unwrap();
+        }
+
+        let renamed = alice.rename("/order", "/decoy", false).await;
+        assert!(matches!(renamed, Err(VfsError::Busy(_))), "{how}: {renamed:?}");
+
+        drop(changing);
+        assert_eq!(alice.rename("/order", "/decoy", false).await, Ok(()), "{how}");
+    }
+}
+
+#[tokio::test]
+async fn upload_cannot_be_changed_while_another_file_is_taking_its_name() {
+    let inbox = Inbox::new();
+    let alice = &inbox.alice;
+    inbox.grant_rename();
+
+    alice.upload("/decoy", b"1").await.unwrap();
+    let file = alice.open("/decoy", &resuming()).await.unwrap();
+    file.write_at(1, Bytes::from("2")).await.unwrap();
+
+    let decoy = path("/decoy");
+    let mut renaming = alice.vfs.context(&alice.session);
+    renaming.declare_rename(&path("/order"), &decoy).await.unwrap();
+
+    assert!(alice.vfs.remove(&alice.session, &decoy).await.is_err());
+    assert!(alice.rename("/decoy", "/decoy.tmp", false).await.is_err());
+    assert!(file.commit().await.is_err());
+    assert_eq!(inbox.fixture.read_file("decoy").unwrap(), b"1");
+
+    drop(renaming);
+    assert_eq!(alice.vfs.remove(&alice.session, &decoy).await, Ok(()));
 }
 
 #[tokio::test]
