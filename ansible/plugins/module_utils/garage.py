@@ -102,6 +102,21 @@ def connect(nodes, moved=None):
     node.wait_for("the Garage nodes to reach each other", errors)
 
 
+def wait_for_announcement(nodes):
+    """Waits until all nodes know the version of this one. For some seconds they report its old one, which Argosy may refuse."""
+
+    def version(peer=None):
+        entries = api("GetClusterStatus", peer=peer)["nodes"]
+        return next((entry["garageVersion"] for entry in entries if entry["id"] == own_id()), None)
+
+    def problem():
+        current = version()
+        outdated = [peer.partition("@")[2] for peer in nodes if version(peer) != current]
+        return outdated and f"{', '.join(outdated)} still reports the old one"
+
+    node.wait_for("the Garage nodes to learn the new version", problem)
+
+
 def storage():
     """Returns the spec of the storage in Argosy, or None."""
     return next((item["spec"] for item in node.query("storage", "list", "--local") if item["name"] == STORAGE), None)

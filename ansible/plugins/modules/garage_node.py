@@ -165,6 +165,7 @@ def restart(module):
         node.set_record("garage", "restarting")
         install(module.params)
         garage.connect(peers)
+        garage.wait_for_announcement(peers)
         node.set_record("garage", digest(module.params))
     return {"changed": changed}
 
