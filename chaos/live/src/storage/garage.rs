@@ -208,6 +208,15 @@ impl Garage {
     /// Fails if the node does not respond in time.
     pub fn restart(&self, cluster: &Cluster, index: usize) -> Result<(), HarnessError> {
         self.spawn(cluster, index)?;
+
+        // The synchronization skips a peer that is not connected yet, and each direction has its own connection.
+        let own = self.run_cli(index, "node id --quiet")?;
+        for peer in (0..self.sites.len()).filter(|peer| *peer != index) {
+            let address = self.run_cli(peer, "node id --quiet")?;
+            self.run_cli(index, &format!("node connect {address}"))?;
+            self.run_cli(peer, &format!("node connect {own}"))?;
+        }
+
         self.run_cli(index, "repair --all-nodes --yes tables").map(drop)
     }
 
