@@ -20,6 +20,8 @@ SHORT_MESSAGE_BYTES = 256
 # How long a busy server gets to check a password and to read what was sent before the cut.
 RESET_DELAY_SECONDS = 2
 TLS_HEADER_BYTES = 5
+# Linux would grow this buffer until it holds the rest of a large file, and the client would not notice where it was cut.
+RECEIVE_BUFFER_BYTES = 128 * 1024
 
 # The event loop keeps only weak references to its tasks.
 TASKS = []
@@ -103,6 +105,7 @@ class Link:
         read = read_tls_record if starts_with_tls else read_available
         start = asyncio.start_server(lambda *client: self.relay(*client, server_port, read), self.address, port)
         listener = asyncio.run_coroutine_threadsafe(start, LOOP).result()
+        listener.sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         self.listeners.append(listener)
         return listener.sockets[0].getsockname()[1]
 
