@@ -632,7 +632,11 @@ fn has_uneven_dsa_parameters(body: &[u8]) -> Option<bool> {
         Some(number.len().div_ceil(size_of::<usize>()))
     };
 
-    let (p, _q, g, y) = (next_length()?, next_length()?, next_length()?, next_length()?);
+    let p = next_length()?;
+    let _q = next_length()?;
+    let g = next_length()?;
+    let y = next_length()?;
+
     Some(g != p || y != p)
 }
 
