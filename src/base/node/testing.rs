@@ -84,7 +84,8 @@ pub struct FakeCluster {
     pub feature_level: AtomicU32,
     /// Request handlers of the reachable members.
     pub peers: Mutex<BTreeMap<NodeId, Arc<PeerRouter>>>,
-    members: Mutex<BTreeMap<NodeId, Member>>,
+    /// The members, including this node.
+    pub members: Mutex<BTreeMap<NodeId, Member>>,
     revisions: tokio::sync::watch::Sender<u64>,
     /// The stored rows, including those of the history.
     pub rows: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,

@@ -190,9 +190,10 @@ impl Vfs {
         faults: Faults,
     ) -> Self {
         let health = Arc::<Health>::default();
+        let instance_id = argosy_storage::names::random_bits().unwrap_or_default();
         let environment = Environment {
             node,
-            instance_id: argosy_storage::names::random_bits().unwrap_or_default(),
+            instance_id,
             clock: clock.clone(),
             buffers: Arc::default(),
             monitor: Arc::new(HealthMonitor {
@@ -219,7 +220,7 @@ impl Vfs {
                 background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
                 recent_uploads: Default::default(),
-                intents: Arc::default(),
+                intents: Arc::new(upload::contention::Intents::new(instance_id)),
                 open_uploads: Arc::default(),
                 checked_accounts: Mutex::default(),
                 scan_turns: Mutex::default(),
@@ -368,15 +369,8 @@ impl Vfs {
         let mut context = self.context(session);
         let mut result = Self::open_file(&context, path, options).await;
 
-        if matches!(result, Err(VfsError::Denied(Operation::Overwrite | Operation::Append)))
-            && let Some(allowance) = context.allow(Purpose::Change, path).boxed().await
-        {
-            context.remember_upload(&allowance.location, allowance.upload.clone());
-            context.note_use(&allowance.location);
-
-            // An open file holds its name only while it is being published.
-            context.intents.clear();
-            result = Self::open_file(&context, path, options).boxed().await;
+        if let Err(denied @ VfsError::Denied(Operation::Overwrite | Operation::Append)) = result {
+            result = Self::reopen_upload(&mut context, path, options, denied).boxed().await;
         }
 
         match &result {
@@ -385,6 +379,22 @@ impl Vfs {
             Ok(_) => {}
         }
         result
+    }
+
+    /// Opens an upload that the account has not handed over. Fails with `denied` for any other file.
+    async fn reopen_upload(
+        context: &mut OpContext,
+        path: &VirtualPath,
+        options: &OpenOptions,
+        denied: VfsError,
+    ) -> Result<OpenFile, VfsError> {
+        let allowance = context.allow(Purpose::Change, path).await?.ok_or(denied)?;
+        context.remember_upload(&allowance.location, allowance.upload.clone());
+        context.note_use(&allowance.location);
+
+        // An open file holds its name only while it is being published.
+        context.intents.clear();
+        Self::open_file(context, path, options).await
     }
 
     /// Opens `path` for reading. Returns `None` for a folder without recording a failed open, for callers that accept
@@ -637,7 +647,7 @@ impl Vfs {
             return backend.remove_upload(&request).await.map(|()| None);
         }
 
-        let allowance = context.allow(Purpose::Change, path).await.ok_or(denied)?;
+        let allowance = context.allow(Purpose::Change, path).await?.ok_or(denied)?;
         Self::remove_file(&context, path, allowance.version()).await
     }
 
@@ -798,9 +808,9 @@ impl Vfs {
         overwrite: bool,
     ) -> Result<NewName, VfsError> {
         if context.authorize(Operation::Rename, from).is_err() {
-            context.allow(Purpose::Change, from).boxed().await;
+            context.allow(Purpose::Change, from).boxed().await?;
         } else if context.is_withdrawal(from, to).boxed().await? {
-            context.allow(Purpose::Change, from).boxed().await;
+            context.allow(Purpose::Change, from).boxed().await?;
             context.authorize(Operation::Delete, from)?;
         }
 
@@ -808,10 +818,10 @@ impl Vfs {
 
         let result = Self::rename_entry(context, from, to, overwrite).await;
         if matches!(result, Err(VfsError::Denied(Operation::Overwrite)))
-            && let Some(replaced) = context.allow(Purpose::Change, to).boxed().await
+            && let Some(replaced) = context.allow(Purpose::Change, to).boxed().await?
         {
             // In a bucket, a file that has been handed over could pass for the one that it replaces.
-            if !replaced.is_placeholder() && !context.may_remove(from).boxed().await {
+            if !replaced.is_placeholder() && !context.may_remove(from).boxed().await? {
                 return result;
             }
 

@@ -14,7 +14,6 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::{Attributes, FileType, FileVersion, Location, MountedPath, Policy};
 use parking_lot::Mutex;
 
-use super::contention::Action;
 use super::handover::{RecentUpload, has_version};
 use super::retry::AcknowledgedContent;
 use crate::VfsError;
@@ -23,8 +22,8 @@ use crate::events::tracking::stored_at;
 
 /// How long before a transfer takes a file its sender can no longer start to change it.
 const CHANGE_MARGIN: Duration = Duration::from_secs(1);
-/// How far the clock of a storage may be ahead for a tracked file to count as unchanged.
-const CLOCK_MARGIN: Duration = Duration::from_secs(2);
+/// How far the clock of a storage or another node may differ from this node's.
+pub(super) const CLOCK_MARGIN: Duration = Duration::from_secs(2);
 const FOREVER: UnixMillis = UnixMillis(i64::MAX);
 
 /// What an account wants to do with its upload.
@@ -122,14 +121,29 @@ impl OpContext {
     }
 
     /// Allows this operation to use the file at `path` for `purpose`, if it is the account's own upload.
-    pub(crate) async fn allow(&mut self, purpose: Purpose, path: &VirtualPath) -> Option<Arc<Allowance>> {
-        let mounted = self.locate_authorized(Operation::Write, path).ok()?;
-        let location = self.resolve(mounted.clone()).await;
+    ///
+    /// Only a change can fail, if it cannot be [declared](Self::declare_change).
+    pub(crate) async fn allow(
+        &mut self,
+        purpose: Purpose,
+        path: &VirtualPath,
+    ) -> Result<Option<Arc<Allowance>>, VfsError> {
+        let Ok(mounted) = self.locate_authorized(Operation::Write, path) else {
+            return Ok(None);
+        };
+
+        let location = self.resolve(mounted).await;
         if purpose == Purpose::Change {
-            self.declare(Action::Change, &location).await.ok()?;
+            self.declare_change(&location).await?;
         }
 
-        let file = self.stat_stored(mounted).await.ok()?;
+        let allowance = self.find_allowance(purpose, location).await.map(Arc::new);
+        self.allowances.extend(allowance.clone());
+        Ok(allowance)
+    }
+
+    async fn find_allowance(&self, purpose: Purpose, location: Location) -> Option<Allowance> {
+        let file = self.stat_stored(location.mounted.clone()).await.ok()?;
         let placed = self.find_placement(stored_at(&location)).await;
         let upload = match self.find_upload(&location, &file, purpose).await {
             Some(upload) => upload,
@@ -146,16 +160,14 @@ impl OpContext {
         };
 
         let is_acknowledged = purpose == Purpose::Change && upload.has_arrived && file.size > 0;
-        let allowance = Arc::new(Allowance {
+        Some(Allowance {
             purpose,
             location,
             upload,
             acknowledged: is_acknowledged.then(|| AcknowledgedContent::new(file.size)),
             until: Mutex::new(until),
             version: Mutex::new(Some(FileVersion::of(&file))),
-        });
-        self.allowances.push(allowance.clone());
-        Some(allowance)
+        })
     }
 
     /// Finds an older upload that still has its temporary name. It would otherwise keep its client from ever trying again.
@@ -210,12 +222,12 @@ impl OpContext {
         }
     }
 
-    /// Returns whether a rename within a folder would keep a file from being processed, as deleting it does.
+    /// Returns whether a rename would keep a file from being processed, as deleting it does.
     pub(crate) async fn is_withdrawal(&mut self, from: &VirtualPath, to: &VirtualPath) -> Result<bool, VfsError> {
         let Some(mounted) = self.locate_mounted(from) else {
             return Ok(false);
         };
-        if from.parent() != to.parent() || self.authorize(Operation::Delete, from).is_ok() {
+        if self.authorize(Operation::Delete, from).is_ok() {
             return Ok(false);
         }
 
@@ -225,13 +237,14 @@ impl OpContext {
                 .is_empty()
         };
         let is_hidden = !self.is_temporary_name(from) && self.is_temporary_name(to);
-        if !is_hidden && (!is_selected(from) || is_selected(to)) {
+        let is_deselected = || from.parent() == to.parent() && is_selected(from) && !is_selected(to);
+        if !is_hidden && !is_deselected() {
             return Ok(false);
         }
 
         // Even if no file is there, one could get the name before the rename starts.
         let location = self.resolve(mounted.clone()).await;
-        self.declare(Action::Change, &location).await?;
+        self.declare_change(&location).await?;
 
         match self.stat_stored(mounted).await {
             Ok(found) => Ok(found.file_type == FileType::File),
@@ -240,22 +253,30 @@ impl OpContext {
         }
     }
 
-    /// Declares a rename, unless its source cannot be a file that the account has handed over and may not remove.
+    /// Declares a rename, unless its source cannot be or contain a file that the account has handed over and may not remove.
     pub(crate) async fn declare_rename(&mut self, from: &VirtualPath, to: &VirtualPath) -> Result<(), VfsError> {
-        if self.is_temporary_name(from) || self.authorize(Operation::Delete, from).is_ok() {
+        let is_temporary_file = self.is_temporary_name(from) && self.authorize(Operation::MakeFolder, from).is_err();
+        if is_temporary_file || self.authorize(Operation::Delete, from).is_ok() {
             return Ok(());
         }
-        let Ok(mounted) = self.locate_authorized(Operation::Rename, to) else {
+
+        let source = self.locate_authorized(Operation::Rename, from);
+        let target = self.locate_authorized(Operation::Rename, to);
+        let (Ok(source), Ok(target)) = (source, target) else {
             return Ok(());
         };
 
-        let location = self.resolve(mounted).await;
-        self.declare(Action::MoveIn, &location).await
+        let source = self.resolve(source).await;
+        let target = self.resolve(target).await;
+        self.declare_move(&source, &target).await
     }
 
     /// Returns whether the account may remove the file at `path`, by a grant or because it has not handed it over.
-    pub(crate) async fn may_remove(&self, path: &VirtualPath) -> bool {
-        self.authorize(Operation::Delete, path).is_ok() || self.clone().allow(Purpose::Change, path).await.is_some()
+    pub(crate) async fn may_remove(&self, path: &VirtualPath) -> Result<bool, VfsError> {
+        if self.authorize(Operation::Delete, path).is_ok() {
+            return Ok(true);
+        }
+        Ok(self.clone().allow(Purpose::Change, path).await?.is_some())
     }
 
     /// Lets the allowance of an open file last as long as the transfers wait for `upload`.
@@ -304,7 +325,7 @@ impl OpContext {
 
         let Allowance { location, upload, .. } = &**allowance;
         let mut changing = Box::new(self.clone());
-        changing.declare(Action::Change, location).await?;
+        changing.declare_change(location).await?;
 
         match self.stat_stored(location.mounted.clone()).await {
             Ok(current) => self.check_allowance(&current),
@@ -316,7 +337,7 @@ impl OpContext {
         if upload.has_arrived {
             let placed = self.find_placement(stored_at(location)).await;
             let is_displaced = placed.is_some_and(|placed| self.is_displaced(upload, &placed, allowance.purpose));
-            if is_displaced || self.is_superseded(location, upload).await {
+            if is_displaced || changing.is_superseded(location, upload).await {
                 *allowance.version.lock() = None;
             }
         }
@@ -331,7 +352,7 @@ impl OpContext {
     ) -> Result<(), VfsError> {
         let allowance = match self.authorize(Operation::SetAttributes, path) {
             Ok(()) => None,
-            Err(_) => self.allow(Purpose::Describe, path).await,
+            Err(_) => self.allow(Purpose::Describe, path).await?,
         };
 
         change(self.clone()).await?;

@@ -229,7 +229,7 @@ impl Inner {
         self.announce_arrival(&location.storage, arrival);
     }
 
-    fn recent_upload(&self, account: ObjectId, location: &StoragePath) -> Option<RecentUpload> {
+    pub(super) fn recent_upload(&self, account: ObjectId, location: &StoragePath) -> Option<RecentUpload> {
         let mut table = self.recent_uploads.0.lock();
         table.get(account, location, self.clock.now()).cloned()
     }
@@ -241,8 +241,8 @@ impl Vfs {
         router.add(ROUTE, self, |vfs, _, (account, location)| async move {
             Ok(vfs.inner.recent_upload(account, &location))
         });
-        router.add(contention::ROUTE, self, |vfs, _, intent| async move {
-            Ok(vfs.inner.intents.count(&intent) > 0)
+        router.add(contention::ROUTE, self, |vfs, _, declaration| async move {
+            Ok(vfs.inner.receive_declaration(&declaration))
         });
         router.add(OPEN_UPLOADS, self, |vfs, _, accounts| async move {
             Ok(vfs.inner.open_uploads.list(&accounts))
@@ -388,6 +388,11 @@ impl OpContext {
 
     /// Returns what the other nodes remember about an account and a location.
     async fn ask_others(&self, question: &(ObjectId, StoragePath)) -> Vec<RecentUpload> {
+        // A change must rely on the answers to its declaration, because only those account for a node that is missing.
+        if let Some(change) = self.declared_change(&question.1) {
+            return change.uploads().to_vec();
+        }
+
         let Some(node) = &self.inner.hooks.node else {
             return Vec::new();
         };
@@ -396,11 +401,14 @@ impl OpContext {
         Vec::from_iter(responses.into_iter().filter_map(|response| response.result.ok()?))
     }
 
-    /// Returns whether the account has removed `upload` from `location`, or handed over a later file there.
+    /// Returns whether the account may have removed `upload` from `location`, or handed over a later file there.
     pub(super) async fn is_superseded(&self, location: &Location, upload: &RecentUpload) -> bool {
         let Some(question) = self.account_object().zip(stored_at(location)) else {
             return true;
         };
+        if self.may_be_outdated(location, upload) {
+            return true;
+        }
 
         let mut known = self.ask_others(&question).await;
         known.extend(self.inner.recent_upload(question.0, &question.1));
@@ -442,7 +450,9 @@ impl OpContext {
                 upload.handover = upload.handover.max(other.handover);
             }
         }
-        Some(upload)
+
+        let is_outdated = purpose == Purpose::Change && self.may_be_outdated(location, &upload);
+        (!is_outdated).then_some(upload)
     }
 
     /// Lets the account's upload at `from` follow a rename, and returns its identity.

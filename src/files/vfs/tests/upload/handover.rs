@@ -15,15 +15,32 @@ use crate::upload::allowance::Purpose;
 use crate::{AttributeChange, Departure, Handover, HashAlgorithm, HashRequest, OpenOptions, VfsError, VfsHooks};
 
 /// `alice` and `bob` can only write, to the same folder. A transfer with the default times takes its files, except `*.log`.
-struct Inbox {
-    fixture: Fixture,
+pub(super) struct Inbox {
+    pub fixture: Fixture,
     alice: User,
     bob: User,
     announced: Arc<Mutex<Vec<Handover>>>,
 }
 
+/// Returns the hooks that select the files of an [`Inbox`] for its transfer.
+pub(super) fn transfer_hooks() -> VfsHooks {
+    VfsHooks {
+        pending_transfers: Some(|_, location, _, _| {
+            let is_ignored = [".log", ".tmp"]
+                .iter()
+                .any(|end| location.path.to_string().ends_with(end));
+            let route = PendingTransfer {
+                transfer: name("route"),
+                destinations: Vec::new(),
+            };
+            Vec::from_iter((!is_ignored).then_some(route))
+        }),
+        ..VfsHooks::default()
+    }
+}
+
 impl Inbox {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let fixture = Fixture::in_memory();
         for sender in ["alice", "bob"] {
             let mut spec = account("/alice");
@@ -45,17 +62,7 @@ impl Inbox {
         let log = announced.clone();
         let node = fixture.node_with_hooks(VfsHooks {
             arrival_hook: Some(Box::new(move |_, arrival| log.lock().extend(arrival.handover))),
-            pending_transfers: Some(|_, location, _, _| {
-                let is_ignored = [".log", ".tmp"]
-                    .iter()
-                    .any(|end| location.path.to_string().ends_with(end));
-                let route = PendingTransfer {
-                    transfer: name("route"),
-                    destinations: Vec::new(),
-                };
-                Vec::from_iter((!is_ignored).then_some(route))
-            }),
-            ..VfsHooks::default()
+            ..transfer_hooks()
         });
 
         Self {
@@ -67,14 +74,18 @@ impl Inbox {
     }
 
     fn grant_rename(&self) {
+        self.grant(&[Operation::Write, Operation::Rename]);
+    }
+
+    pub fn grant(&self, operations: &[Operation]) {
         self.fixture.update_view(|view| {
             let mut account = Object::clone(&view.accounts.get("alice").unwrap());
-            account.spec.home.as_mut().unwrap().grants = vec![grant("/", &[Operation::Write, Operation::Rename])];
+            account.spec.home.as_mut().unwrap().grants = vec![grant("/", operations)];
             view.accounts.insert(name("alice"), Arc::new(account));
         });
     }
 
-    fn wait(&self, seconds: u64) {
+    pub fn wait(&self, seconds: u64) {
         let clock = &self.fixture.clock;
         clock.set(clock.now() + Duration::from_secs(seconds));
     }
@@ -351,7 +362,8 @@ async fn rename_grant_does_not_withdraw_what_has_been_handed_over() {
     assert_eq!(replaced, Err(VfsError::Denied(Operation::Overwrite)));
 
     alice.upload("/without-a-transfer.log", b"3").await.unwrap();
-    for hidden in ["/d.tmp", "/.argosy-d"] {
+    std::fs::create_dir(inbox.fixture.on_disk("folder")).unwrap();
+    for hidden in ["/d.tmp", "/.argosy-d", "/folder/d.tmp"] {
         let renamed = alice.rename("/without-a-transfer.log", hidden, false).await;
         assert_eq!(renamed, Err(VfsError::Denied(Operation::Delete)));
     }
@@ -375,7 +387,7 @@ async fn handed_over_file_does_not_take_a_name_that_is_being_changed() {
             alice.vfs.remove(&alice.session, &decoy).await.unwrap();
             assert_eq!(changing.is_withdrawal(&decoy, &path("/decoy.tmp")).await, Ok(false));
         } else {
-            changing.allow(Purpose::Change, &decoy).await.unwrap();
+            changing.allow(Purpose::Change, &decoy).await.unwrap().unwrap();
             if how == "publish" {
                 changing.intents.clear();
                 changing = *changing.recheck_allowance().await.unwrap().unwrap();

@@ -1,6 +1,7 @@
 //! Tests of staged, interrupted and resumed uploads.
 
 mod conditions;
+mod contention;
 mod handles;
 mod handover;
 mod inspection;
