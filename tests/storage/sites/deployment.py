@@ -66,14 +66,14 @@ class Deployment(Cluster):
         self.sessions = contextlib.ExitStack()
         self.failures = []
 
-    def login(self, site):
+    def login(self, site, account="bench"):
         wait_until(f"node {site} to be ready", lambda: self.is_ready(site))
         with self.sites.enter(site):
             connection = socket.create_connection((ADDRESSES[site], SFTP_PORT))
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
         transport = paramiko.Transport(connection)
-        transport.connect(username="bench", pkey=paramiko.Ed25519Key(filename=self.folder / "key"))
+        transport.connect(username=account, pkey=paramiko.Ed25519Key(filename=self.folder / "key"))
         session = self.sessions.enter_context(Session.from_transport(transport))
         session.sock.settimeout(120)
         return session

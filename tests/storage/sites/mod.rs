@@ -39,3 +39,9 @@ fn interrupted_changes_leave_the_old_or_the_new_file() {
 fn changes_that_reach_one_site_are_neither_lost_nor_repeated() {
     run_script("half_written.py", &[]);
 }
+
+#[test]
+#[ignore = "full: breaks links between nodes"]
+fn partner_cannot_take_back_what_it_has_handed_over() {
+    run_script("handover.py", &[]);
+}
