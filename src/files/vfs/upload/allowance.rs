@@ -260,9 +260,10 @@ impl OpContext {
             return Ok(());
         }
 
-        let source = self.locate_authorized(Operation::Rename, from);
-        let target = self.locate_authorized(Operation::Rename, to);
-        let (Ok(source), Ok(target)) = (source, target) else {
+        let Ok(source) = self.locate_authorized(Operation::Rename, from) else {
+            return Ok(());
+        };
+        let Ok(target) = self.locate_authorized(Operation::Rename, to) else {
             return Ok(());
         };
 
