@@ -15,6 +15,7 @@
 //! - The node's own jobs use a [`SystemCaller`] instead of a session, transfers an [`Endpoint`], and administrators
 //!   [`AdminFiles`].
 
+mod commit_queue;
 mod context;
 mod edit;
 mod events;

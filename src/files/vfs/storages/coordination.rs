@@ -13,18 +13,12 @@ use argosy_node::peers::{CallError, PeerRoute, PeerRouter};
 use argosy_storage::object::{ClaimError, ClusterLink, Coordinator, Notice};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use parking_lot::Mutex;
-use tokio::sync::{Semaphore, oneshot};
+
+use crate::commit_queue::CommitQueue;
 
 const ROUTE: PeerRoute<Notice, bool> = PeerRoute::new("object-store-notice");
 /// A member that does not respond to a notice within this time counts as down.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Without a leader for this long, operations no longer wait for an election.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Further operations wait and share a log entry, so that no number of clients can flood the log.
-const CONCURRENT_COMMITS: usize = 2;
-const MAX_BATCH_OPERATIONS: usize = 256;
 
 /// Creates the coordinator of `node`.
 pub fn coordinator(node: &NodeHandle) -> Arc<Coordinator> {
@@ -37,12 +31,7 @@ pub fn coordinator(node: &NodeHandle) -> Arc<Coordinator> {
             view().operational.claims.len() as f64,
         );
     });
-    let queue = Queue {
-        node: node.clone(),
-        waiting: Mutex::default(),
-        commits: Semaphore::new(CONCURRENT_COMMITS),
-    };
-    Arc::new(Coordinator::new(Box::new(Link(Arc::new(queue)))))
+    Arc::new(Coordinator::new(Box::new(Link(CommitQueue::new(node.clone())))))
 }
 
 /// Receives the notices of other members.
@@ -52,38 +41,7 @@ pub fn add_route(router: &mut PeerRouter, coordinator: &Arc<Coordinator>) {
     });
 }
 
-type Waiter = oneshot::Sender<Result<(), ClaimError>>;
-
-struct Queue {
-    node: NodeHandle,
-    /// Each running change has at most two entries.
-    waiting: Mutex<Vec<(OperationalOp, Waiter)>>,
-    commits: Semaphore,
-}
-
-impl Queue {
-    async fn commit_batch(self: Arc<Self>) {
-        let _permit = self.commits.acquire().await;
-        let (operations, waiters): (Vec<_>, Vec<_>) = {
-            let mut waiting = self.waiting.lock();
-            let count = waiting.len().min(MAX_BATCH_OPERATIONS);
-            waiting.drain(..count).unzip()
-        };
-        if operations.is_empty() {
-            return;
-        }
-        let result = match self.node.commit_operations(operations, COMMIT_TIMEOUT).await {
-            Ok(_) => Ok(()),
-            Err(_) if self.node.leader_contact_age() > ELECTION_TIMEOUT => Err(ClaimError::NoQuorum),
-            Err(_) => Err(ClaimError::NotCommitted),
-        };
-        for waiter in waiters {
-            let _ = waiter.send(result);
-        }
-    }
-}
-
-struct Link(Arc<Queue>);
+struct Link(Arc<CommitQueue>);
 
 impl ClusterLink for Link {
     fn claims(&self) -> (u64, Table<Claim>) {
@@ -124,16 +82,19 @@ impl ClusterLink for Link {
     }
 
     fn has_quorum(&self) -> bool {
-        self.0.node.leader_contact_age() <= ELECTION_TIMEOUT
+        self.0.has_quorum()
     }
 
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
-        let (waiter, result) = oneshot::channel();
-        self.0.waiting.lock().push((OperationalOp::Claim(operation), waiter));
-        tokio::spawn(self.0.clone().commit_batch());
-        result
-            .map(|result| result.unwrap_or(Err(ClaimError::NotCommitted)))
-            .boxed()
+        let queue = self.0.clone();
+        let committed = queue.commit(OperationalOp::Claim(operation));
+
+        let to_result = move |is_committed| match is_committed {
+            true => Ok(()),
+            false if queue.has_quorum() => Err(ClaimError::NotCommitted),
+            false => Err(ClaimError::NoQuorum),
+        };
+        committed.map(to_result).boxed()
     }
 
     fn notify(&self, notice: Notice) -> BoxFuture<'_, bool> {
