@@ -61,10 +61,12 @@ where
     }
 }
 
+/// The state machine, unless the test makes the views, and the last applied revision.
+type SharedState = Arc<Mutex<(Option<Box<dyn State>>, u64)>>;
+
 /// A fake cluster that applies proposals immediately and can inject faults.
 pub struct FakeCluster {
-    /// The state machine, unless the test makes the views, and the last applied revision.
-    state: Mutex<(Option<Box<dyn State>>, u64)>,
+    state: SharedState,
     requests: Mutex<HashMap<RequestId, RecordedRequest>>,
     /// If false, every proposal and linearizable read fails.
     pub quorum: AtomicBool,
@@ -108,12 +110,17 @@ pub struct FakeCluster {
 impl FakeCluster {
     /// Creates a cluster that runs `catalog`, in which node-1 leads and node-2 is unreachable.
     pub fn new(catalog: impl StateMachine<Command = EncodedCommand, Outcome = Outcome, View = View>) -> Arc<Self> {
-        Self::build(Some(Box::new(catalog)), None)
+        Self::build(Arc::new(Mutex::new((Some(Box::new(catalog)), 0))), None)
     }
 
     /// Creates a cluster whose views the test makes. It has no quorum, so it accepts no change.
     pub fn with_views(views: ViewSource) -> Arc<Self> {
-        Self::build(None, Some(views))
+        Self::build(SharedState::default(), Some(views))
+    }
+
+    /// Returns the same cluster as another node sees it, with faults and peers of its own. It also takes itself for node-1.
+    pub fn for_another_node(&self) -> Arc<Self> {
+        Self::build(self.state.clone(), self.views.clone())
     }
 
     /// Returns a handle of node-1, whose journal only counts events.
@@ -127,7 +134,7 @@ impl FakeCluster {
         }
     }
 
-    fn build(catalog: Option<Box<dyn State>>, views: Option<ViewSource>) -> Arc<Self> {
+    fn build(state: SharedState, views: Option<ViewSource>) -> Arc<Self> {
         let member = |name: &str| Member {
             name: name.to_owned(),
             peer_address: std::net::SocketAddr::from(([127, 0, 0, 1], 7400)).into(),
@@ -136,7 +143,7 @@ impl FakeCluster {
             permanent_learner: false,
         };
         Arc::new(Self {
-            state: Mutex::new((catalog, 0)),
+            state,
             requests: Mutex::default(),
             quorum: AtomicBool::new(views.is_none()),
             views,

@@ -42,6 +42,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use argosy_cluster::NodeId;
 use argosy_events::{ArrivalRoute, FileVerb, Journal};
 use argosy_model::catalog::{AgeSource, ObjectId, Operation, View, ViewSource};
 use argosy_model::clock::Clock;
@@ -82,6 +83,7 @@ pub use system::administrator::{AdminFiles, FileUpload};
 pub use system::endpoint::Endpoint;
 use tokio::sync::Semaphore;
 use upload::allowance::Purpose;
+use upload::contention::LocalIntents;
 pub use upload::handover::{ArrivalHook, Departure, FileArrival, Handover};
 pub use upload::open::OPEN_UPLOADS;
 use upload::partial::{Overlap, PartialView};
@@ -114,7 +116,7 @@ pub struct VfsHooks {
     pub scanner: Option<Arc<dyn Scanner>>,
     /// Called for each `file-arrived` on this node, and for each file that a transfer publishes from it.
     pub arrival_hook: Option<ArrivalHook>,
-    /// Asks the other nodes about their recent uploads.
+    /// Commits intents, and asks the other nodes about their recent uploads.
     pub node: Option<argosy_node::NodeHandle>,
     /// Knows the tracking IDs of files. Without it, events have none.
     pub tracker: Option<Arc<dyn argosy_events::tracking::Tracker>>,
@@ -148,7 +150,7 @@ struct Inner {
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
     recent_uploads: upload::handover::RecentUploads,
-    intents: Arc<upload::contention::Intents>,
+    intents: Arc<LocalIntents>,
     open_uploads: Arc<upload::open::OpenUploads>,
     /// The accounts of partners whose folders this node has found.
     checked_accounts: Mutex<BTreeSet<ObjectId>>,
@@ -203,6 +205,8 @@ impl Vfs {
             }),
         };
 
+        let intents = LocalIntents::new(NodeId(node), instance_id, hooks.node.clone());
+
         Self {
             inner: Arc::new(Inner {
                 hooks,
@@ -221,7 +225,7 @@ impl Vfs {
                 background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
                 recent_uploads: Default::default(),
-                intents: Arc::new(upload::contention::Intents::new(instance_id)),
+                intents: Arc::new(intents),
                 open_uploads: Arc::default(),
                 checked_accounts: Mutex::default(),
                 scan_turns: Mutex::default(),

@@ -6,6 +6,7 @@ Each of those files must be delivered, and an ordinary client must still be able
 import concurrent.futures
 import contextlib
 import json
+import signal
 import sys
 import time
 
@@ -16,7 +17,7 @@ from servers import run
 from sites import ADDRESSES, S3, three_sites
 
 ROUND_TRIP = 0.05
-FAULTS = ["none", "broken-link", "killed-node"]
+FAULTS = ["none", "broken-link", "killed-node", "stalled-node"]
 RACES = 12
 CONTENT = b"order"
 HIDDEN_NAMES = ["a.tmp", "a.TMP", "a.part", "a.filepart", ".argosy-a", "../a", "folder/a"]
@@ -184,6 +185,53 @@ def check(deployment, fault):
     deployment.report(f"{fault}, {len(names)} files handed over", problems)
 
 
+@contextlib.contextmanager
+def suspended(process):
+    process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        process.send_signal(signal.SIGCONT)
+
+
+def check_stalled_node(deployment):
+    """A node stops in the middle of hiding a name, and both others restart. The name must stay blocked until it continues."""
+    def has_intents(count):
+        with deployment.sites.enter(0):
+            return f"\nargosy_name_intents {count}\n" in deployment.request("GET", "/metrics")[1].decode()
+
+    partner = Partner(deployment, "stalled-node")
+    stalling = partner.login(2)
+    partner.hand_over(stalling, "order")
+    wait_until("earlier intents to end", lambda: has_intents(0))
+
+    problems = []
+    with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as stall:
+        with suspended(deployment.garage.processes[2]):
+            pool.submit(succeeds, lambda: stalling.rename("free", "free.tmp"))
+            wait_until("the node to declare its change", lambda: has_intents(1))
+            stall.enter_context(suspended(deployment.processes[2]))
+
+        for site in 0, 1:
+            deployment.kill(site)
+            deployment.processes[site] = deployment.start_node(site)
+
+        session = partner.login(0)
+        partner.hand_over(session, "other.1f3a")
+        session.rename("other.1f3a", "other")
+        if succeeds(lambda: session.rename("order", "free")):
+            problems.append("a handed-over file has got the name")
+
+    wait_until("the node to end its change", lambda: has_intents(0))
+    if not succeeds(lambda: session.rename("order", "free")):
+        problems.append("the name was not released")
+
+    deployment.recover()
+    if partner.deliver() != {"free": CONTENT, "other": CONTENT}:
+        problems.append("wrong delivery")
+    deployment.report("stalled-node", problems)
+
+
 def main():
     if not set(sys.argv[1:]) <= set(FAULTS):
         sys.exit(f"usage: {sys.argv[0]} [{'|'.join(FAULTS)}]...")
@@ -191,7 +239,10 @@ def main():
     with three_sites(ROUND_TRIP) as sites:
         deployment = Deployment(sites)
         for fault in sys.argv[1:] or FAULTS:
-            check(deployment, fault)
+            if fault == "stalled-node":
+                check_stalled_node(deployment)
+            else:
+                check(deployment, fault)
     deployment.finish()
 
 

@@ -1,324 +1,334 @@
 //! Keeps a file that has been handed over from taking a name on which another operation of its sender is at work.
 //!
 //! A change is authorized for the file that it finds, and reaches the storage later. No storage can make a rename depend on
-//! the file, and a bucket cannot tell two files with the same content apart. So both operations first register the name on
-//! their node, and then declare it to all nodes. At least one of them finds the other, and fails.
+//! the file, and a bucket cannot tell two files with the same content apart. So both operations first commit an intent, and
+//! the later one finds the other and fails.
 //!
-//! A node that does not answer may still be at work. So a declaration needs a majority of the voters, which record it, and
-//! every later majority includes one of those. A missing answer then blocks only the names that its node has declared.
+//! A node that answers knows best which of its intents still run, and what they have done. For any other, the replicated state
+//! counts. So a missing node blocks the names on which it was at work, until it returns or is removed.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use argosy_model::catalog::{ObjectId, StoragePath};
+use argosy_cluster::NodeId;
+use argosy_model::catalog::tables::intents::{
+    Action, InstanceId, Intent, IntentId, IntentOp, Intents, Origin, PathDigest,
+};
+use argosy_model::catalog::{ObjectId, OperationalOp, StoragePath};
 use argosy_model::clock::UnixMillis;
+use argosy_node::NodeHandle;
 use argosy_node::peers::PeerRoute;
 use argosy_storage::Location;
 use argosy_util::error::Message;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
 
 use super::allowance::CLOCK_MARGIN;
 use super::handover::RecentUpload;
+use crate::commit_queue::CommitQueue;
 use crate::context::OpContext;
 use crate::events::tracking::stored_at;
 use crate::limits::{
-    DECLARATION_TIMEOUT, DECLARATION_TTL, MAX_DECLARED_DURATION, MAX_RECENT_UPLOADS, RECENT_UPLOAD_QUERY_TIMEOUT,
+    ABANDONED_INTENT_DELAY, ENDED_INTENT_TTL, INTENT_CLEANUP_INTERVAL, INTENT_COMMIT_TIMEOUT, INTENT_QUERY_TIMEOUT,
+    RECENT_UPLOAD_QUERY_TIMEOUT,
 };
-use crate::{Inner, VfsError};
+use crate::{Inner, Vfs, VfsError};
 
-/// Declares an intent to a node.
-pub(super) const ROUTE: PeerRoute<Declaration, Answer> = PeerRoute::new("name-intent");
+/// Asks a node what it knows about the location of an intent.
+pub(super) const ROUTE: PeerRoute<Question, Answer> = PeerRoute::new("name-intent");
 
-/// Identifies one run of a node. A node that has been restarted cannot answer for its earlier run.
-type InstanceId = u32;
+const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What an operation is about to do at a name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-enum Action {
-    /// Change or remove what is there, because it has not been handed over.
-    Change,
-    /// Move a file or folder there that may have been handed over.
-    MoveIn,
-    /// Move it away, which makes room for another file.
-    MoveOut,
-}
-
-impl Action {
-    fn excludes(self, other: Self) -> bool {
-        matches!(
-            (self, other),
-            (Self::Change, Self::MoveIn) | (Self::MoveIn, Self::Change)
-        )
-    }
-}
-
-/// An action of an account at a location.
+/// What an account is about to do at a location. That of a rename is its target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Intent {
+pub(super) struct Question {
     account: ObjectId,
     location: StoragePath,
     action: Action,
 }
 
-impl Intent {
-    fn overlaps(&self, location: &StoragePath) -> bool {
-        self.location.is_within(location) || location.is_within(&self.location)
-    }
-
-    fn excludes(&self, other: &Self) -> bool {
-        self.account == other.account && self.action.excludes(other.action) && self.overlaps(&other.location)
-    }
-}
-
-/// What a node sends before it acts on an intent.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Declaration {
-    instance: InstanceId,
-    intent: Intent,
-    /// The source of a rename.
-    source: Option<StoragePath>,
-}
-
-/// A declaration that a node has received.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct Record {
-    instance: InstanceId,
-    action: Action,
-    at: UnixMillis,
-}
-
-/// The latest of some records for each instance and action.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct LatestRecords(Vec<Record>);
-
-impl LatestRecords {
-    fn insert(&mut self, record: Record) {
-        let mut records = self.0.iter_mut();
-        match records.find(|other| other.instance == record.instance && other.action == record.action) {
-            Some(other) => other.at = other.at.max(record.at),
-            None => self.0.push(record),
-        }
-    }
-}
-
-/// What a node knows about the location of an intent.
+/// What a node knows about the location of a question.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Answer {
     instance: InstanceId,
-    /// Whether one of its running operations excludes the intent.
+    /// Whether one of its running operations excludes the action.
     has_conflict: bool,
-    /// What other nodes have declared there.
-    records: LatestRecords,
     upload: Option<RecentUpload>,
 }
 
-/// What other nodes have declared for one account.
-#[derive(Default)]
-struct AccountRecords {
-    by_age: VecDeque<(StoragePath, Record)>,
-    /// The records that have exceeded the limit. They count for every location.
-    evicted: LatestRecords,
-}
-
-impl AccountRecords {
-    fn push(&mut self, location: StoragePath, record: Record) {
-        self.by_age.push_back((location, record));
-
-        if self.by_age.len() > MAX_RECENT_UPLOADS
-            && let Some((_, oldest)) = self.by_age.pop_front()
-        {
-            self.evicted.insert(oldest);
-        }
-    }
-
-    fn find(&self, intent: &Intent) -> LatestRecords {
-        let mut found = self.evicted.clone();
-
-        for (location, record) in &self.by_age {
-            // Any action can outdate the upload for which a change is authorized.
-            let is_relevant = intent.action == Action::Change || intent.action.excludes(record.action);
-            if is_relevant && intent.overlaps(location) {
-                found.insert(*record);
-            }
-        }
-        found
-    }
-
-    /// Returns whether any record remains.
-    fn expire(&mut self, now: UnixMillis) -> bool {
-        let is_current = |record: &Record| now < record.at + DECLARATION_TTL;
-        self.by_age.retain(|(_, record)| is_current(record));
-        self.evicted.0.retain(is_current);
-
-        !self.by_age.is_empty()
-    }
-}
-
-/// The intents of this node's operations, and the declarations of the other nodes.
-pub(crate) struct Intents {
+/// The intents of this node's operations.
+pub(crate) struct LocalIntents {
+    node: NodeId,
     instance: InstanceId,
-    table: Mutex<Table>,
+    /// `None` outside a cluster.
+    queue: Option<Arc<CommitQueue>>,
+    next_number: AtomicU64,
+    running: Mutex<BTreeMap<IntentId, Action>>,
+    /// When this node first saw each intent that an earlier instance or a removed node has left.
+    abandoned: Mutex<HashMap<IntentId, UnixMillis>>,
 }
 
-#[derive(Default)]
-struct Table {
-    running: Vec<Arc<Intent>>,
-    declared: HashMap<ObjectId, AccountRecords>,
-    next_sweep: Option<UnixMillis>,
-}
+impl LocalIntents {
+    pub fn new(node: NodeId, instance: InstanceId, handle: Option<NodeHandle>) -> Self {
+        if let Some(handle) = &handle {
+            register_metrics(handle);
+        }
 
-impl Intents {
-    pub fn new(instance: InstanceId) -> Self {
         Self {
+            node,
             instance,
-            table: Mutex::default(),
+            queue: handle.map(CommitQueue::new),
+            next_number: AtomicU64::new(0),
+            running: Mutex::default(),
+            abandoned: Mutex::default(),
         }
     }
 
-    fn record(&self, declaration: &Declaration, now: UnixMillis) {
-        const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-        let mut table = self.table.lock();
+    /// Returns whether an intent other than those in `own` excludes `question`.
+    fn has_conflict(&self, question: &Question, own: &[Arc<IntentGuard>]) -> bool {
+        let is_own = |id: &IntentId| own.iter().any(|guard| guard.id == *id);
 
-        if table.next_sweep.is_none_or(|time| time <= now) {
-            table.next_sweep = Some(now + SWEEP_INTERVAL);
-            table.declared.retain(|_, records| records.expire(now));
+        self.running.lock().iter().any(|(id, action)| {
+            id.origin.account == question.account && action.excludes(&question.action) && !is_own(id)
+        })
+    }
+
+    /// Returns the intents whose end this node has to commit at the time `now`.
+    fn find_leftovers(&self, node: &NodeHandle, now: UnixMillis) -> Vec<IntentId> {
+        let view = node.view();
+        let intents = &view.operational.intents.running;
+        let members = node.status().members;
+
+        let mut abandoned = self.abandoned.lock();
+        abandoned.retain(|id, _| intents.contains_key(id));
+
+        let mut leftovers = Vec::new();
+        for (id, intent) in intents.iter() {
+            let has_ended = if intent.node == self.node && id.origin.instance == self.instance {
+                !self.running.lock().contains_key(id)
+            } else if intent.node == self.node || !members.contains_key(&intent.node) {
+                *abandoned.entry(*id).or_insert(now) + ABANDONED_INTENT_DELAY <= now
+            } else {
+                false
+            };
+
+            leftovers.extend(has_ended.then_some(*id));
         }
+        leftovers
+    }
+}
 
-        let intent = &declaration.intent;
-        let record = |action| Record {
-            instance: declaration.instance,
-            action,
-            at: now,
+fn register_metrics(node: &NodeHandle) {
+    let view = node.views();
+
+    node.metrics.on_scrape("name_intents", move |samples| {
+        samples.gauge(
+            "argosy_name_intents",
+            "Changes and renames in progress by accounts without `delete`, including those that a failed node has left.",
+            &[],
+            view().operational.intents.running.len() as f64,
+        );
+    });
+}
+
+impl Vfs {
+    /// Ends the intents that a failed commit, a crash or a removed node has left, and expires old ones. Never returns.
+    pub async fn clean_up_intents(self) {
+        loop {
+            sleep(INTENT_CLEANUP_INTERVAL).await;
+            self.clean_up_intents_once().await;
+        }
+    }
+
+    pub(crate) async fn clean_up_intents_once(&self) {
+        let Inner { intents, clock, .. } = &*self.inner;
+        let Some(queue) = intents.queue.as_ref().filter(|queue| queue.has_quorum()) else {
+            return;
         };
 
-        let records = table.declared.entry(intent.account).or_default();
-        records.push(intent.location.clone(), record(intent.action));
-        if let Some(source) = &declaration.source {
-            records.push(source.clone(), record(Action::MoveOut));
+        let leftovers = intents.find_leftovers(&queue.node, clock.now());
+        let mut operations = Vec::from_iter(leftovers.into_iter().map(IntentOp::End));
+
+        let before = clock.now_lower_bound() - ENDED_INTENT_TTL;
+        let ended = queue.node.view().operational.intents.ended.clone();
+        if ended.values().any(|end| end.0 < before) && queue.node.is_leader() {
+            operations.push(IntentOp::Expire { before });
         }
+
+        // The next round repeats what fails.
+        let commit = |operation| queue.commit(OperationalOp::Intent(operation));
+        join_all(operations.into_iter().map(commit)).await;
     }
 }
 
 impl Inner {
-    /// Records the declaration of another node, and answers it.
-    pub(super) fn receive_declaration(&self, declaration: &Declaration) -> Answer {
-        self.intents.record(declaration, self.clock.now());
-        self.answer(&declaration.intent, &[])
-    }
-
     /// Answers for an operation that already has the intents in `own`.
-    fn answer(&self, intent: &Intent, own: &[Arc<IntentGuard>]) -> Answer {
-        let is_own = |other: &Arc<Intent>| own.iter().any(|guard| Arc::ptr_eq(&guard.intent, other));
-
-        let table = self.intents.table.lock();
-        let mut running = table.running.iter();
-        let has_conflict = running.any(|other| other.excludes(intent) && !is_own(other));
-        let records = table.declared.get(&intent.account).map(|records| records.find(intent));
-        drop(table);
+    pub(super) fn answer(&self, question: &Question, own: &[Arc<IntentGuard>]) -> Answer {
+        let has_conflict = self.intents.has_conflict(question, own);
 
         Answer {
             instance: self.intents.instance,
             has_conflict,
-            records: records.unwrap_or_default(),
             // An operation remembers its result before it ends, so this is read last.
-            upload: self.recent_upload(intent.account, &intent.location),
+            upload: self.recent_upload(question.account, &question.location),
         }
     }
 }
 
-/// The answers to one declaration.
-struct Answers {
-    own: Answer,
-    others: Vec<Answer>,
-    has_majority: bool,
-    is_complete: bool,
-}
-
-impl Answers {
-    fn all(&self) -> impl Iterator<Item = &Answer> {
-        std::iter::once(&self.own).chain(&self.others)
-    }
-
-    /// Returns what has been declared by the instances that have not answered.
-    fn unanswered(&self) -> impl Iterator<Item = &Record> {
-        let records = self.all().flat_map(|answer| &answer.records.0);
-        records.filter(|record| self.all().all(|answer| answer.instance != record.instance))
-    }
-
-    /// Returns whether waiting longer for the missing answers would change nothing.
-    fn are_sufficient(&self) -> bool {
-        self.is_complete || (self.has_majority && self.unanswered().next().is_none())
-    }
-
-    fn check(&self, action: Action, now: UnixMillis) -> Result<(), VfsError> {
-        let busy = |reason, hint| Err(VfsError::Busy(Message::hinted(reason, hint)));
-
-        if self.all().any(|answer| answer.has_conflict) {
-            return busy(
-                "another request of this account is changing a file of that name",
-                "try again",
-            );
-        }
-
-        if !self.has_majority {
-            return busy(
-                "the cluster has no quorum, which this operation needs",
-                "try again later",
-            );
-        }
-
-        let may_be_running = |record: &Record| now < record.at + MAX_DECLARED_DURATION;
-        let mut unanswered = self.unanswered();
-        if unanswered.any(|record| record.action.excludes(action) && may_be_running(record)) {
-            return busy(
-                "a server that does not respond may be changing a file of that name",
-                "use another name, or try again in a few minutes",
-            );
-        }
-        Ok(())
-    }
-
-    /// Returns until when the location may have changed without the knowledge of those that have answered.
-    fn unknown_until(&self, now: UnixMillis) -> Option<UnixMillis> {
-        let declared = self.unanswered().map(|record| record.at + CLOCK_MARGIN).max();
-        let expired = (!self.is_complete).then(|| now - DECLARATION_TTL);
-        declared.max(expired)
-    }
-}
-
-/// A running intent, which ends on drop, and what the other nodes knew when it began.
-pub(crate) struct IntentGuard {
-    intents: Arc<Intents>,
-    intent: Arc<Intent>,
+/// What the answers and the replicated state say about a question.
+#[derive(Default)]
+struct Findings {
+    /// Whether an operation on a node that has answered excludes the action.
+    has_conflict: bool,
+    /// Whether one on another instance may do so.
+    has_unconfirmed_conflict: bool,
+    /// What the nodes remember about the location.
     uploads: Vec<RecentUpload>,
+    /// Until when the location may have changed without their knowledge.
     unknown_until: Option<UnixMillis>,
 }
 
-impl IntentGuard {
-    fn new(intents: Arc<Intents>, intent: Intent) -> Self {
-        let intent = Arc::new(intent);
-        intents.table.lock().running.push(intent.clone());
+impl Findings {
+    fn new(question: &Question, answers: Vec<Answer>, intents: &Intents, now: UnixMillis) -> Self {
+        let is_missing = |instance| answers.iter().all(|answer| answer.instance != instance);
+        let path = PathDigest::new(&question.location);
+
+        let mut has_unconfirmed_conflict = false;
+        let mut last_change = now - ENDED_INTENT_TTL;
+
+        for (instance, action) in intents.running_for(question.account) {
+            if is_missing(instance) && action.affects(&path) {
+                has_unconfirmed_conflict |= action.excludes(&question.action);
+                last_change = now;
+            }
+        }
+        for (instance, end) in intents.ended_for(question.account) {
+            if is_missing(instance) {
+                last_change = last_change.max(end);
+            }
+        }
 
         Self {
-            intents,
-            intent,
-            uploads: Vec::new(),
-            unknown_until: None,
+            has_conflict: answers.iter().any(|answer| answer.has_conflict),
+            has_unconfirmed_conflict,
+            uploads: Vec::from_iter(answers.into_iter().filter_map(|answer| answer.upload)),
+            unknown_until: Some(last_change + CLOCK_MARGIN),
         }
     }
 
-    /// Returns what the other nodes remember about the location.
+    /// An empty file is never outdated, because it has no content to lose, and many clients begin with one.
+    fn may_be_outdated(&self, upload: &RecentUpload) -> bool {
+        let Some(unknown_until) = self.unknown_until else {
+            return false;
+        };
+        upload.handover.size > 0 && upload.handover.arrived <= unknown_until
+    }
+
+    /// Returns whether further answers could let `action` proceed, if it cannot with these.
+    fn need_more_answers(&self, action: &Action) -> bool {
+        let has_upload = self.uploads.iter().any(|upload| !self.may_be_outdated(upload));
+        let lacks_upload = matches!(action, Action::Change(_)) && !has_upload;
+
+        !self.has_conflict && (self.has_unconfirmed_conflict || lacks_upload)
+    }
+
+    fn check(&self) -> Result<(), VfsError> {
+        if self.has_conflict {
+            return Err(conflict_error());
+        }
+
+        if self.has_unconfirmed_conflict {
+            return Err(VfsError::Busy(Message::hinted(
+                "a server that has failed or does not respond may be changing a file of that name",
+                "use another name, or try again later",
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn conflict_error() -> VfsError {
+    VfsError::Busy(Message::hinted(
+        "another request of this account is changing a file of that name",
+        "try again",
+    ))
+}
+
+/// A running intent, which ends on drop, and what the nodes knew when it began.
+pub(crate) struct IntentGuard {
+    intents: Arc<LocalIntents>,
+    id: IntentId,
+    question: Question,
+    findings: Findings,
+    /// Set once the intent has been proposed. The guard can be dropped on a thread of a storage.
+    runtime: Option<Handle>,
+}
+
+impl IntentGuard {
+    fn new(intents: Arc<LocalIntents>, question: Question) -> Self {
+        let origin = Origin {
+            account: question.account,
+            instance: intents.instance,
+        };
+        let number = intents.next_number.fetch_add(1, Ordering::Relaxed);
+
+        let id = IntentId { origin, number };
+        intents.running.lock().insert(id, question.action.clone());
+
+        Self {
+            intents,
+            id,
+            question,
+            findings: Findings::default(),
+            runtime: None,
+        }
+    }
+
+    /// Returns what the nodes remember about the location.
     pub fn uploads(&self) -> &[RecentUpload] {
-        &self.uploads
+        &self.findings.uploads
+    }
+
+    /// Commits the intent, and waits for an election if necessary.
+    async fn commit(&mut self, queue: &Arc<CommitQueue>) -> Result<(), VfsError> {
+        let intent = Intent {
+            node: self.intents.node,
+            action: self.question.action.clone(),
+        };
+        let begin = OperationalOp::Intent(IntentOp::Begin { id: self.id, intent });
+
+        let deadline = Instant::now() + INTENT_COMMIT_TIMEOUT;
+        while queue.has_quorum() && Instant::now() < deadline {
+            self.runtime = Some(Handle::current());
+            if queue.commit(begin.clone()).await {
+                return Ok(());
+            }
+
+            sleep(COMMIT_RETRY_DELAY).await;
+        }
+
+        Err(VfsError::Busy(Message::hinted(
+            "the cluster has no quorum, which this operation needs",
+            "try again later",
+        )))
     }
 }
 
 impl Drop for IntentGuard {
     fn drop(&mut self) {
-        let running = &mut self.intents.table.lock().running;
-        running.retain(|other| !Arc::ptr_eq(other, &self.intent));
+        self.intents.running.lock().remove(&self.id);
+
+        if let Some(queue) = &self.intents.queue
+            && let Some(runtime) = &self.runtime
+        {
+            let _entered = runtime.enter();
+            drop(queue.commit(OperationalOp::Intent(IntentOp::End(self.id))));
+        }
     }
 }
 
@@ -331,97 +341,100 @@ impl OpContext {
         if self.is_temporary_name(&location.path) {
             return Ok(());
         }
-        self.declare(Action::Change, location, None).await
+        let Some(location) = stored_at(location) else {
+            return Ok(());
+        };
+
+        let action = Action::Change(PathDigest::new(&location));
+        self.declare(location, action).await
     }
 
     /// Keeps the account's other operations from changing an upload at or below `to`, as long as this context lives.
     ///
     /// Fails with [`VfsError::Busy`] if one is doing so, or if that cannot be ruled out.
     pub(super) async fn declare_move(&mut self, from: &Location, to: &Location) -> Result<(), VfsError> {
-        self.declare(Action::MoveIn, to, stored_at(from)).await
+        let Some(to) = stored_at(to) else {
+            return Ok(());
+        };
+        let from = stored_at(from);
+
+        let action = Action::Move {
+            from: PathDigest::new(from.as_ref().unwrap_or(&to)),
+            to: PathDigest::new(&to),
+        };
+        self.declare(to, action).await
     }
 
     /// Returns the change that this operation has declared at `location`.
     pub(super) fn declared_change(&self, location: &StoragePath) -> Option<&IntentGuard> {
+        let is_change = |question: &Question| matches!(question.action, Action::Change(_));
+
         let mut guards = self.intents.iter().map(Arc::as_ref);
-        guards.find(|guard| guard.intent.action == Action::Change && guard.intent.location == *location)
+        guards.find(|guard| is_change(&guard.question) && guard.question.location == *location)
     }
 
     /// Returns whether `upload` may have been handed over or replaced through a node that has not answered.
-    ///
-    /// That does not matter for an empty file, which has no content to lose, and with which many clients begin.
     pub(super) fn may_be_outdated(&self, location: &Location, upload: &RecentUpload) -> bool {
         let change = stored_at(location).and_then(|location| self.declared_change(&location));
-        let unknown_until = change.and_then(|change| change.unknown_until);
-
-        upload.handover.size > 0 && unknown_until.is_some_and(|until| upload.handover.arrived <= until)
+        change.is_some_and(|change| change.findings.may_be_outdated(upload))
     }
 
-    async fn declare(
-        &mut self,
-        action: Action,
-        location: &Location,
-        source: Option<StoragePath>,
-    ) -> Result<(), VfsError> {
-        let account = self.session.object_id(&(self.inner.view)());
-        let Some((account, location)) = account.zip(stored_at(location)) else {
+    async fn declare(&mut self, location: StoragePath, action: Action) -> Result<(), VfsError> {
+        let Some(account) = self.session.object_id(&(self.inner.view)()) else {
             return Ok(());
         };
 
-        let intent = Intent {
+        let question = Question {
             account,
             location,
             action,
         };
-        if self.intents.iter().any(|guard| *guard.intent == intent) {
+        if self.intents.iter().any(|guard| guard.question == question) {
             return Ok(());
         }
 
-        let mut guard = IntentGuard::new(self.inner.intents.clone(), intent.clone());
-        let declaration = Declaration {
-            instance: self.inner.intents.instance,
-            intent,
-            source,
-        };
-
-        let mut answers = self.collect_answers(&declaration, RECENT_UPLOAD_QUERY_TIMEOUT).await;
-        if !answers.are_sufficient() {
-            answers = self.collect_answers(&declaration, DECLARATION_TIMEOUT).await;
+        let intents = &self.inner.intents;
+        let mut guard = IntentGuard::new(intents.clone(), question);
+        if intents.has_conflict(&guard.question, &self.intents) {
+            return Err(conflict_error());
         }
 
-        let now = self.inner.clock.now();
-        answers.check(action, now)?;
+        if let Some(queue) = &intents.queue {
+            guard.commit(queue).await?;
+            guard.findings = self.investigate(&queue.node, &guard.question).await;
+            guard.findings.check()?;
+        }
 
-        guard.unknown_until = answers.unknown_until(now);
-        guard.uploads = Vec::from_iter(answers.others.into_iter().filter_map(|answer| answer.upload));
         self.intents.push(Arc::new(guard));
         Ok(())
     }
 
-    async fn collect_answers(&self, declaration: &Declaration, timeout: Duration) -> Answers {
-        let mut answers = Answers {
-            own: self.inner.answer(&declaration.intent, &self.intents),
-            others: Vec::new(),
-            has_majority: true,
-            is_complete: true,
-        };
-        let Some(node) = &self.inner.hooks.node else {
-            return answers;
+    /// Asks the other nodes, as far as the outcome depends on them.
+    async fn investigate(&self, node: &NodeHandle, question: &Question) -> Findings {
+        let evaluate = |mut answers: Vec<Answer>| {
+            answers.push(self.inner.answer(question, &self.intents));
+
+            // The view is read last, because an instance that is missing may have ended an intent meanwhile.
+            let intents = &node.view().operational.intents;
+            Findings::new(question, answers, intents, self.inner.clock.now())
         };
 
-        let mut missing_voters = 0;
-        for response in node.call_others(ROUTE, declaration, timeout).await {
-            match response.result {
-                Ok(answer) => answers.others.push(answer),
-                Err(_) => {
-                    answers.is_complete = false;
-                    missing_voters += usize::from(response.member.voter);
-                }
-            }
+        let mut findings = evaluate(Vec::new());
+        if matches!(question.action, Action::Move { .. }) && !findings.has_unconfirmed_conflict {
+            return findings;
         }
 
-        let voters = node.status().members.values().filter(|member| member.voter).count();
-        answers.has_majority = 2 * missing_voters < voters;
-        answers
+        for timeout in [RECENT_UPLOAD_QUERY_TIMEOUT, INTENT_QUERY_TIMEOUT] {
+            let responses = node.call_others(ROUTE, question, timeout).await;
+            let is_complete = responses.iter().all(|response| response.result.is_ok());
+
+            let answers = responses.into_iter().filter_map(|response| response.result.ok());
+            findings = evaluate(answers.collect());
+
+            if is_complete || !findings.need_more_answers(&question.action) {
+                break;
+            }
+        }
+        findings
     }
 }

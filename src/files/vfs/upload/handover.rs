@@ -241,8 +241,8 @@ impl Vfs {
         router.add(ROUTE, self, |vfs, _, (account, location)| async move {
             Ok(vfs.inner.recent_upload(account, &location))
         });
-        router.add(contention::ROUTE, self, |vfs, _, declaration| async move {
-            Ok(vfs.inner.receive_declaration(&declaration))
+        router.add(contention::ROUTE, self, |vfs, _, question| async move {
+            Ok(vfs.inner.answer(&question, &[]))
         });
         router.add(OPEN_UPLOADS, self, |vfs, _, accounts| async move {
             Ok(vfs.inner.open_uploads.list(&accounts))

@@ -10,6 +10,7 @@ pub mod checkpoints;
 pub mod claims;
 pub mod ephemeral;
 pub mod handler_cursors;
+pub mod intents;
 pub mod last_applied;
 pub mod migrations;
 pub mod operational;

@@ -16,6 +16,7 @@ use super::as2_messages::{As2Messages, As2Op};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{HandlerCursors, HandlerOp};
+use super::intents::{IntentOp, Intents};
 use super::last_applied::LastApplied;
 use super::migrations::{EncryptedSince, Migration, MigrationMode, MigrationOp};
 use super::past_use::PastUse;
@@ -166,6 +167,8 @@ pub struct OperationalState {
     pub shares: Shares,
     /// The claims on keys of object stores.
     pub claims: Table<Claim>,
+    /// The names on which accounts without `delete` are at work.
+    pub intents: Intents,
     /// The running or last migration of each encrypted storage.
     pub migrations: Table<Migration>,
     /// The revision since which each storage is encrypted.
@@ -234,6 +237,8 @@ pub enum OperationalOp {
     Share(ShareOp),
     /// Acquires or releases the claim on a key of an object store.
     Claim(ClaimOp),
+    /// Begins or ends the work of an account on a name.
+    Intent(IntentOp),
     /// Starts a migration of an encrypted storage, or records its progress.
     Migration { storage: Name, change: MigrationOp },
     /// Changes nothing, but allows the transaction to delete this destroyed storage key.
@@ -393,6 +398,7 @@ impl OperationalState {
             OperationalOp::As2(change) => self.as2_messages.apply(change, revision, at, changes)?,
             OperationalOp::Login(change) => self.refused_logins.apply(change, at, changes),
             OperationalOp::Claim(change) => self.claims.apply(change, at, changes),
+            OperationalOp::Intent(change) => self.intents.apply(change, at, changes),
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
         }
@@ -440,6 +446,7 @@ impl OperationalState {
             || self.last_applied.restore(key, row)?
             || self.revocations.restore(key, row)?
             || self.claims.restore(key, row)?
+            || self.intents.restore(key, row)?
             || self.refused_logins.restore(key, row)?
             || self.as2_messages.restore(key, row)?
             || self.shares.restore(key, row)?)
