@@ -136,8 +136,10 @@ impl RowKey for StoragePath {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::tables::{LastUse, checkpoints, handler_cursors, operational, quota_usage, shares, totp_usage};
-    use crate::catalog::{Lock, RevokedSession};
+    use crate::catalog::tables::{
+        LastUse, checkpoints, handler_cursors, intents, operational, quota_usage, shares, totp_usage,
+    };
+    use crate::catalog::{Lock, ObjectId, RevokedSession};
 
     #[test]
     fn stored_keys_are_unchanged_and_round_trip() {
@@ -165,5 +167,13 @@ mod tests {
         check::<LastUse>(name(), b"last-used/a");
         check::<Lock>(10, b"lock/0000000000000000000000000000000a");
         check::<RevokedSession>(10, b"signed-out/0000000000000000000000000000000a");
+
+        let account = ObjectId::default();
+        let origin = intents::Origin { account, instance: 7 };
+        check::<intents::LastEnd>(origin, b"intent-end/0-0000000000000000/7");
+        check::<intents::Intent>(
+            intents::IntentId { origin, number: 1 },
+            b"intent/0-0000000000000000/7/1",
+        );
     }
 }
