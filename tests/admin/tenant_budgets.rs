@@ -29,11 +29,14 @@ pub fn start(budget: u64) -> Cluster {
 pub fn attack(cluster: &Cluster, other: &Administrator<'_>, budget: u64, seconds: u64) -> Command {
     let mallory = Administrator::create(cluster, "mallory", "--role operator --tenant finance");
     let viewer = Administrator::create(cluster, "viola", "--role viewer --tenant finance");
+    let account = cluster.api(0).get("/api/v1/accounts/finance.leaked");
+
     let node = &cluster.nodes[0];
     let arguments = json!({
         "host": node.socket_addr(ADMIN_PORT).ip(), "port": ADMIN_PORT, "ca": node.data_dir.join("cluster/ca.crt"),
         "token": mallory.token, "others": [other.token, cluster.token], "hidden": [VICTIM, SECRET],
         "viewer": viewer.token, "budget": budget, "seconds": seconds,
+        "account_revision": account.assert_ok().json()["revision"].as_u64().unwrap(),
     });
     python_command("hostile_tenant.py", &arguments.to_string())
 }

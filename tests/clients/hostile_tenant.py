@@ -106,6 +106,10 @@ def build_request(document, method, path, operation):
         return method, target, {"spec": own_objects().get(path.split("/")[3], {})}
     if path.endswith("/rollback"):
         return method, target, {"revision": random.randint(1, 200), "objects": [{"kind": "group", "name": OWN}]}
+    if path.endswith("/undo"):
+        # A later step needs the account, so its creation must not be undone.
+        revisions = [revision for revision in range(1, 60) if revision != ARGS["account_revision"]]
+        return method, target, {"revision": random.choice(revisions)}
     if path.endswith("/apply"):
         spec = own_objects()["groups"]
         groups = [{"kind": "group", "name": f"finance.{random.random()}", "spec": spec} for _ in range(10)]
