@@ -141,7 +141,13 @@ fn push_and_pull(partner: &Partner) {
     push.put(json!({"destinations": remote}));
     await_files("the pushed files", &on_server(&files), &partner.read);
     await_files("an empty source", &Files::new(), || read_files(&push.path("in")));
-    push.put(json!({"destinations": {"overwrite": "replace", "verify": "hash"}}));
+
+    let verify = if partner.spec["rename"] == false {
+        "size"
+    } else {
+        "hash"
+    };
+    push.put(json!({"destinations": {"overwrite": "replace", "verify": verify}}));
     push.upload(0, &[("in/empty", b"replaced")]);
     files.insert("empty".to_owned(), b"replaced".to_vec());
     await_files("the replaced file", &on_server(&files), &partner.read);

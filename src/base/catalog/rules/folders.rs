@@ -75,6 +75,7 @@ fn uses_folders_alike(old: &Spec, new: &Spec) -> bool {
             && old.tenant == new.tenant
             && old.partner == new.partner
             && old.read_only == new.read_only
+            && old.capabilities() == new.capabilities()
             && old.ignores_case() == new.ignores_case()
             && old.encryption.enabled == new.encryption.enabled
     };

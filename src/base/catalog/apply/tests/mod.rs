@@ -23,6 +23,7 @@ mod shares;
 mod storage_keys;
 mod tenant_logins;
 mod tenant_names;
+mod transfers;
 
 fn name(text: &str) -> Name {
     Name::parse(text).unwrap()

@@ -232,9 +232,19 @@ impl TransferDestination {
             Some("temporary_name")
         } else if self.safe_temporary_files && !storage.is_remote() {
             Some("safe_temporary_files")
+        } else if self.verify == Verification::Hash && !self.can_read_back(storage) {
+            Some("verify: hash")
         } else {
             None
         }
+    }
+
+    /// Returns whether a copy on `storage` can be read before it gets its final name.
+    fn can_read_back(&self, storage: &Storage) -> bool {
+        let capabilities = storage.capabilities();
+        let has_temporary_file = capabilities.atomic_rename && self.temporary_name != NO_TEMPORARY_NAME;
+
+        !storage.is_remote() || (has_temporary_file && capabilities.repeatable_reads)
     }
 
     fn has_own_temporary_name(&self) -> bool {
