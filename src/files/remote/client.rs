@@ -8,8 +8,10 @@ use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Unavailability;
 use argosy_net::dial::DialStep;
+use argosy_storage::names::split;
 use argosy_storage::{FileType, Restriction, StorageError};
 use argosy_util::connection;
+use argosy_util::crypto::random;
 use argosy_util::error::{Explain, Message, explained};
 use argosy_util::text::excerpt;
 use async_trait::async_trait;
@@ -150,6 +152,16 @@ impl From<RemoteError> for Unavailability {
 pub fn printable(text: &[u8]) -> String {
     let start = &text[..text.len().min(4 * MAX_SERVER_TEXT_CHARS)];
     excerpt(&String::from_utf8_lossy(start), MAX_SERVER_TEXT_CHARS)
+}
+
+/// Returns a new name next to `path`, for the file there while it is replaced in steps.
+///
+/// After a failure it can hold the only copy, so it is listed and never cleaned up, unlike the name of an unfinished upload.
+pub(crate) fn replaced_path(path: &[u8]) -> Result<Vec<u8>, RemoteError> {
+    let random = random::<8>().map_err(|_| RemoteError::Failed("no random name could be generated".to_owned()))?;
+    let folder = &path[..path.len() - split(path).1.len()];
+
+    Ok([folder, b".argosy-replaced-", hex::encode(random).as_bytes()].concat())
 }
 
 /// What a server reports about a file or folder.

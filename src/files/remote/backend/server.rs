@@ -14,7 +14,7 @@ use argosy_storage::{ASIDE_PREFIX, Attributes, Environment, FileType, MountedPat
 use futures_util::future::BoxFuture;
 
 use super::listing::Entries;
-use crate::client::{Client, Reader, RemoteAttributes, RemoteError};
+use crate::client::{Client, Reader, RemoteAttributes, RemoteError, replaced_path};
 use crate::pool::{Lease, Pool};
 
 /// The beginning of every temporary name.
@@ -323,7 +323,7 @@ impl Server {
             return Err(StorageError::IsFolder);
         }
 
-        let old = temporary_path(to)?;
+        let old = replaced_path(to)?;
         self.rename_once(to, &old, false)
             .await
             .map_err(|error| error.with_advice(suspected))?;
@@ -335,7 +335,7 @@ impl Server {
         };
         if let Err(error) = cleanup {
             let path = String::from_utf8_lossy(&old);
-            tracing::warn!(?path, %error, "the previous version of a file remains under a temporary name");
+            tracing::warn!(?path, %error, "the previous version of a file remains on the remote server");
         }
 
         Ok(result?)

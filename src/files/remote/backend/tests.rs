@@ -335,6 +335,17 @@ async fn upload_is_reordered_sealed_and_published() {
 }
 
 #[tokio::test]
+async fn file_that_an_interrupted_replacement_has_moved_aside_is_listed() {
+    let fixture = Fixture::new(|_| {});
+    fixture.disk.lock().cannot_replace = true;
+    fixture.disk.lock().failing = vec!["remove"];
+    fixture.put("old").await.unwrap();
+
+    let names = fixture.names().await.unwrap();
+    assert!(names[0].starts_with(b".argosy-replaced-"), "{names:?}");
+}
+
+#[tokio::test]
 async fn holes_are_filled_with_zeros() {
     let fixture = Fixture::new(|_| {});
     let file = fixture.start("old", true).await.unwrap();

@@ -15,7 +15,6 @@ use argosy_model::catalog::SftpStorage;
 use argosy_model::clock::UnixMillis;
 use argosy_net::dial::Dialer;
 use argosy_storage::FileType;
-use argosy_util::crypto::random;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use russh::keys::{Algorithm, PrivateKey};
@@ -26,7 +25,7 @@ use self::files::{OpenHandle, SftpListing, SftpReader, SftpWriter};
 use self::session::Session;
 use self::wire::{Request, attribute, kind, open};
 use crate::client::{
-    Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteError, Step, WriteMode, Writer,
+    Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteError, Step, WriteMode, Writer, replaced_path,
 };
 use crate::connect::within;
 
@@ -173,11 +172,11 @@ impl SftpClient {
                 return Err(RemoteError::Exists);
             }
         }
-        let random = random::<8>().map_err(|_| RemoteError::Exists)?;
-        let folder = &to[..to.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)];
-        let old = [folder, b".argosy-replaced-", hex::encode(random).as_bytes()].concat();
+
+        let old = replaced_path(to)?;
         self.plain_rename(to, &old).await?;
         let result = self.plain_rename(from, to).await;
+
         let cleanup = match result {
             Ok(()) => self.remove(&old).await,
             Err(_) => self.plain_rename(&old, to).await,
