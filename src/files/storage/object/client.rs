@@ -29,9 +29,11 @@ use super::cache::Cache;
 use super::conditions::EarlyClaim;
 use super::garage::ReportError;
 use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, PAGE_KEYS, RETRY_TIMEOUT};
+use super::multipart::S3_MARK_HEADER;
 use super::request::{Claiming, Condition, RawRequest, RawResponse};
 use super::space::{Buffered, FreeSpace, SpaceError};
 use super::transport::Transport;
+use super::upload::transfer::temporary_name;
 use super::{ClaimError, Coordinator, MemoryBudget, wire};
 
 /// The folder below the prefix that holds Argosy's own objects.
@@ -153,6 +155,8 @@ pub struct ObjectVersion {
     pub modified: UnixMillis,
     /// In quotes, as a header needs it.
     pub etag: String,
+    /// The temporary object from which a transfer has published it on S3. Only a HEAD request shows that.
+    pub temporary_name: Option<String>,
 }
 
 impl ObjectVersion {
@@ -164,13 +168,17 @@ impl ObjectVersion {
             size: size.parse().ok()?,
             modified: UnixMillis(modified.as_second() * 1000),
             etag: wire::quote(etag),
+            temporary_name: None,
         })
     }
 
     /// Reads the response to a HEAD request.
     pub fn of(key: &str, response: &RawResponse) -> Result<Self, ObjectError> {
         let [size, modified, etag] = ["content-length", "last-modified", "etag"].map(|name| response.header(name));
-        Self::parse(key.to_owned(), size, modified, etag).ok_or_else(malformed)
+        let mut object = Self::parse(key.to_owned(), size, modified, etag).ok_or_else(malformed)?;
+
+        object.temporary_name = temporary_name(response.header(S3_MARK_HEADER));
+        Ok(object)
     }
 
     /// Returns a number that differs between versions.
@@ -367,6 +375,7 @@ impl Client {
             key: put.key,
             modified: self.transport.store_time(),
             etag: response.etag()?,
+            temporary_name: None,
         })
     }
 
@@ -501,8 +510,8 @@ impl Client {
     /// have freed the key for another file.
     pub async fn delete_current(&self, object: &ObjectVersion) -> Result<(), ObjectError> {
         let delete = RawRequest::new(Method::DELETE, &object.key).retry_for(Duration::ZERO);
-        match self.send_if_exists(delete).await {
-            Ok(_) => Ok(()),
+        match self.send_deletion(object, delete).await {
+            Ok(()) | Err(ObjectError::NotFound) => Ok(()),
             Err(_) => self.delete_if_unchanged(object, Claiming::IfPossible).await.map(drop),
         }
     }
@@ -536,8 +545,8 @@ impl Client {
         request.modified = modified;
         request.claim = claim;
 
-        match self.send(request).await {
-            Ok(_) | Err(ObjectError::NotFound) => Ok(true),
+        match self.send_deletion(object, request).await {
+            Ok(()) | Err(ObjectError::NotFound) => Ok(true),
             Err(ObjectError::Precondition) => Ok(false),
             Err(error) if error.has_status(StatusCode::NOT_IMPLEMENTED) => {
                 self.delete(&object.key).await.map(|()| true)

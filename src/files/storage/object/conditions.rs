@@ -52,8 +52,8 @@ const MAX_CLAIM_DELAY: Duration = Duration::from_millis(250);
 /// A store checks a signature before it reads the body. A body of up to this size leaves the node together with the head.
 const MAX_CONDITIONAL_BODY_BYTES: usize = 16 * 1024;
 
-/// Runs under the claim, just before each attempt of a change. The argument says whether an object is at the key.
-pub type BeforeChange<'a> = &'a (dyn Fn(bool) -> BoxFuture<'a, Result<(), ObjectError>> + Sync);
+/// Runs under the claim, just before each attempt of a change.
+pub type BeforeChange<'a> = &'a (dyn Fn() -> BoxFuture<'a, Result<(), ObjectError>> + Sync);
 
 /// A claim that was acquired ahead of its change, which takes it over. An unused one is released with its last clone.
 #[derive(Clone)]
@@ -450,7 +450,7 @@ impl<'a> Change<'a, '_> {
         match (&request.condition, &current) {
             (_, Some(found)) if self.was_sent && is_result(found) => return Ok(false),
             (_, None) if is_delete => {
-                // Deleting again could remove another file if there is no claim, or make a delivery look published.
+                // Deleting again could remove another file if there is no claim, or abort a delivery.
                 let open = self.client.multiparts_before(&request.key, UnixMillis(i64::MAX));
                 if self.guard.is_shared || open.boxed().await?.iter().any(|upload| upload.key == request.key) {
                     return Err(ObjectError::NotFound);
@@ -462,7 +462,7 @@ impl<'a> Change<'a, '_> {
         }
 
         if let Some(before) = self.before {
-            before(current.is_some()).await?;
+            before().await?;
         }
         Ok(current.is_none())
     }

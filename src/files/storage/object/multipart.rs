@@ -37,6 +37,8 @@ impl Multipart {
     }
 }
 
+pub(super) const S3_MARK_HEADER: &str = "x-amz-meta-argosyupload";
+
 /// The index of a stored part, and its entity tag or block ID.
 pub(super) type Part = (usize, String);
 
@@ -54,7 +56,7 @@ impl Client {
     /// Returns the header of the metadata by which an upload recognizes its object after a lost response.
     fn mark_header(&self) -> &'static str {
         match self.provider {
-            Provider::S3 { .. } => "x-amz-meta-argosyupload",
+            Provider::S3 { .. } => S3_MARK_HEADER,
             Provider::Azure { .. } => "x-ms-meta-argosyupload",
             Provider::Gcs { .. } => "x-goog-meta-argosyupload",
         }

@@ -20,7 +20,7 @@ mod resumable;
 mod stream;
 #[cfg(test)]
 mod tests;
-mod transfer;
+pub(super) mod transfer;
 mod writer;
 
 use std::collections::{BTreeMap, HashMap};

@@ -7,7 +7,8 @@
 //! conditional writes, the content is an object in the staging folder that is copied to its target, and the multipart
 //! upload stays empty. Garage aborts it when its key is written or deleted, so the copy consumes it. A node claims the key,
 //! checks that the upload exists, and notes its *attempt* in the record before it copies. An upload that is gone without an
-//! attempt was aborted.
+//! attempt was aborted. After an attempt, another writer may have aborted it too. So a published object names its record, and a
+//! node that deletes the object removes the record too. With a record but no object, the outcome is in doubt.
 //!
 //! On Azure and GCS, it is an object in the staging folder that is copied to its target. A copy consumes nothing, so
 //! only the node that has created the object's *guard* may make it. If that node fails, the outcome is in doubt.
@@ -18,12 +19,14 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Unavailability;
+use argosy_util::percent;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::Method;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::buffer::part_size;
 use super::stream::lost;
@@ -49,8 +52,10 @@ const CONTENT_SUFFIX: &str = ".content";
 const CONCURRENT_PARTS: usize = 4;
 /// A younger multipart upload has not expired. MinIO removes one after a day, and a lifecycle rule can too.
 const UNEXPIRED_MILLIS: i64 = 12 * 3_600_000;
-/// For this long after an attempt, a target that is still free is taken to have been published and collected.
-const RECENT_ATTEMPT: Duration = Duration::from_secs(120);
+/// How long a deletion waits for the record of its object.
+const LEFTOVER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Precedes the percent-encoded name of a temporary object in its mark.
+const MARK_PREFIX: &str = "transfer/";
 
 /// What any node needs to complete or abort a multipart upload.
 #[derive(Clone, Serialize, Deserialize)]
@@ -61,17 +66,19 @@ struct Record {
     parts: Vec<Part>,
     /// The metadata by which the published object is recognized.
     mark: String,
-    attempt: Option<Attempt>,
+    /// Whether a node has been about to publish the content under a claim.
+    is_attempted: bool,
     /// Without conditional writes, the multipart upload that assembles large content.
     content_upload: Option<Multipart>,
 }
 
-/// The latest attempt to complete an upload under a claim.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-struct Attempt {
-    at: UnixMillis,
-    /// Whether an object was at the target.
-    replaces: bool,
+/// Returns the name of the temporary object from which an object with `mark` was published, if a transfer has written it.
+pub(in crate::object) fn temporary_name(mark: &str) -> Option<String> {
+    let name = percent::decode_strict(mark.strip_prefix(MARK_PREFIX)?)?;
+    let name = String::from_utf8(name.into_owned()).ok()?;
+
+    // Another tool can write any mark.
+    (!name.contains(['/', '\\'])).then_some(name)
 }
 
 /// The keys of one temporary object.
@@ -134,13 +141,12 @@ impl Client {
             return self.send(completion.only_if(condition)).await?.etag().map(drop);
         };
 
-        let note_attempt = |replaces| {
+        let note_attempt = || {
             async move {
                 self.check_multipart(record).await?;
 
-                let at = self.transport.store_time();
                 let mut record = record.clone();
-                record.attempt = Some(Attempt { at, replaces });
+                record.is_attempted = true;
                 self.save_transfer_record(&keys.record, &record).await
             }
             .boxed()
@@ -187,20 +193,46 @@ impl Client {
             return Ok(TemporaryState::Present);
         }
 
-        let is_consumed = if self.is_coordinated().await? {
-            // The record is read again, because an attempt may have been made in between.
-            let Some(attempt) = self.read_record::<Record>(&keys.record).await?.attempt else {
+        if self.is_coordinated().await? {
+            // The record is read again, because an attempt may have been made or the file collected in between.
+            if !self.read_record::<Record>(&keys.record).await?.is_attempted {
                 return Ok(TemporaryState::Aborted);
-            };
-            current.is_none() && !attempt.replaces && self.transport.store_time() < attempt.at + RECENT_ATTEMPT
-        } else {
-            now.0.saturating_sub(record.started.0) <= UNEXPIRED_MILLIS
-        };
-
-        if is_consumed {
+            }
+        } else if now.0.saturating_sub(record.started.0) <= UNEXPIRED_MILLIS {
             return Ok(TemporaryState::Consumed);
         }
+
         Ok(TemporaryState::Missing)
+    }
+
+    /// Sends `delete`, a deletion of `object`, and then removes what an interrupted publication of that object has left.
+    ///
+    /// The object was the only proof of its publication. Without a record, its temporary object counts as consumed.
+    pub(in crate::object) async fn send_deletion(
+        &self,
+        object: &ObjectVersion,
+        delete: RawRequest,
+    ) -> Result<(), ObjectError> {
+        let lookup = timeout(LEFTOVER_LOOKUP_TIMEOUT, self.find_leftover(object));
+        let (deleted, leftover) = tokio::join!(self.send(delete), lookup.boxed());
+        deleted?;
+
+        if let Ok(Some(keys)) = leftover {
+            self.remove_staged([keys.record, keys.content]).boxed().await;
+        }
+        Ok(())
+    }
+
+    /// Returns the keys of the temporary object from which `object` was published, if its record is still there.
+    async fn find_leftover(&self, object: &ObjectVersion) -> Option<Keys> {
+        let keys = self.temporary_keys(object.temporary_name.as_ref()?);
+        if !self.is_coordinated().await.ok()? {
+            return None;
+        }
+
+        // A copy of the object has the same mark.
+        let record = self.read_record::<Record>(&keys.record).await.ok()?;
+        (record.is_attempted && record.upload.key == object.key).then_some(keys)
     }
 
     /// Looks up a file that a transfer is about to remove. Fails with `NotFound` only if it stays absent.
@@ -429,8 +461,8 @@ impl TransferBackend for ObjectBackend {
         let key = if client.is_s3() { target } else { keys.content.clone() };
         let record = Record {
             upload: Multipart { key, id: String::new() },
-            mark: super::hash(name),
-            attempt: None,
+            mark: format!("{MARK_PREFIX}{}", percent::encode(name)),
+            is_attempted: false,
             content_upload: None,
             started: self.environment.clock.now(),
             parts: Vec::new(),

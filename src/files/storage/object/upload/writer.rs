@@ -513,6 +513,7 @@ impl Writer {
             size,
             modified: UnixMillis(self.stream.now().0 / 1000 * 1000),
             etag,
+            temporary_name: None,
         };
 
         let mut hash = self.stream.hash.clone();

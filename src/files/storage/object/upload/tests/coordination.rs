@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::Move;
 use crate::object::{Coordinator, Notice};
 
 /// Holds back the next request that `selects` chooses, and all later ones. Returns its arrival, and what releases it on drop.
@@ -150,7 +151,7 @@ async fn store_refuses_the_request_of_a_paused_node_after_its_claim() {
 #[tokio::test]
 #[ignore = "full: needs Garage"]
 async fn an_aborted_delivery_is_not_taken_for_a_published_one_full_tier() {
-    let [node, _] = nodes(Flavor::Garage);
+    let [node, other] = nodes(Flavor::Garage);
     let request = node.at("file");
     let deliver = async |name: &str| node.backend.publish_temporary(&request, name, true).await;
     let state = async |name: &str| node.backend.temporary_state(&request, name).await.unwrap();
@@ -170,10 +171,62 @@ async fn an_aborted_delivery_is_not_taken_for_a_published_one_full_tier() {
         node.assert_content("file", data);
         node.bucket.delete("file");
         assert_eq!(deliver(name).await, Err(StorageError::NotFound));
-        assert_eq!(state(name).await, TemporaryState::Consumed);
-        node.bucket.put("file", b"other");
+        assert_eq!(state(name).await, TemporaryState::Missing);
+
+        let name = &format!("interrupted-{}", data.len());
+        prepare(&node, "file", name, data).await;
+        node.relay
+            .inject(|request| is_copy(request).then_some(Fault::Status(405)));
+        deliver(name).await.unwrap_err();
+        node.relay.heal();
+
+        other.upload("file", "ct", 0, b"other").await;
+        assert_eq!(state(name).await, TemporaryState::Missing);
+        other.backend.remove(&other.at("file")).await.unwrap();
         assert_eq!(state(name).await, TemporaryState::Missing);
     }
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn delivery_that_its_node_did_not_finish_is_consumed_once_its_file_is_collected() {
+    let [node, other] = nodes(Flavor::coordinated());
+    keep_temporaries(&node);
+
+    for how in ["remove", "rename", "remove source", "move source"] {
+        let name = &format!("{how} ü");
+        let request = other.at(how);
+        let archive = other.at(&format!("{how} archived")).mounted;
+
+        prepare(&node, how, name, b"data").await;
+        node.backend
+            .publish_temporary(&node.at(how), name, false)
+            .await
+            .unwrap();
+
+        let backend = &other.backend;
+        match how {
+            "remove" => _ = backend.remove(&request).await.unwrap(),
+            "rename" => _ = backend.rename(&request, &archive, false).await.unwrap(),
+            "remove source" => assert_eq!(backend.remove_file(&request, None).await, Ok(true)),
+            _ => backend.move_file(&request, &archive, Move::default()).await.unwrap(),
+        }
+
+        let state = backend.temporary_state(&request, name).await;
+        assert_eq!(state, Ok(TemporaryState::Consumed), "{how}");
+        other.assert_clean();
+    }
+
+    // Nothing tells this apart from a delivery that another writer has aborted.
+    prepare(&node, "file", "name", b"data").await;
+    node.backend
+        .publish_temporary(&node.at("file"), "name", false)
+        .await
+        .unwrap();
+    node.bucket.delete("file");
+
+    let state = other.backend.temporary_state(&other.at("file"), "name").await;
+    assert_eq!(state, Ok(TemporaryState::Missing));
 }
 
 #[tokio::test]
