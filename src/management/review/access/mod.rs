@@ -768,8 +768,8 @@ impl Difference<'_> {
             && old != new
         {
             if old.is_some() {
-                self.losses
-                    .push((Code::AccessLost, format!("no longer see the present files in {folder}")));
+                let loss = format!("no longer see the files that were in {folder} before, if there are any");
+                self.losses.push((Code::AccessLost, loss));
             }
 
             let place = if old.is_some_and(|[same, _]| same == *place) {
