@@ -52,7 +52,7 @@ const MAX_CLAIM_DELAY: Duration = Duration::from_millis(250);
 /// A store checks a signature before it reads the body. A body of up to this size leaves the node together with the head.
 const MAX_CONDITIONAL_BODY_BYTES: usize = 16 * 1024;
 
-/// Runs under the claim, just before each attempt of a change.
+/// Runs under the claim, just before each attempt of a change. Fails with `NotFound` once the key has been written.
 pub type BeforeChange<'a> = &'a (dyn Fn() -> BoxFuture<'a, Result<(), ObjectError>> + Sync);
 
 /// A claim that was acquired ahead of its change, which takes it over. An unused one is released with its last clone.
@@ -332,6 +332,7 @@ impl<'a> Change<'a, '_> {
 
             let failure = match result {
                 Ok(response) if self.has_taken_effect(&response).await? => return Ok(response),
+                Ok(response) if self.has_written_key(expires).boxed().await? => return Ok(response),
                 Ok(_) => Failure::temporary(ObjectError::Request(Message::hinted(
                     "a copy did not take effect",
                     "synchronize the clocks of the store's servers",
@@ -517,6 +518,19 @@ impl<'a> Change<'a, '_> {
         // Of concurrent uploads to one name, any may count as the last.
         let is_superseded = self.request.claiming == Claiming::Never && earlier.is_some_and(|etag| etag != found);
         Ok(found == response.etag()? || !found.is_empty() && is_superseded)
+    }
+
+    /// Returns whether an acknowledged copy has taken effect although it is not at the key, because another tool has
+    /// collected it. Until its signature `expires`, the claim keeps every other node from writing the key.
+    async fn has_written_key(&self, expires: UnixMillis) -> Result<bool, ObjectError> {
+        let Some(before) = self.before else {
+            return Ok(false);
+        };
+
+        match before().await {
+            Err(ObjectError::NotFound) => Ok(self.client.transport.store_time() < expires),
+            result => result.map(|()| false),
+        }
     }
 }
 

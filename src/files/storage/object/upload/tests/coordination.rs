@@ -188,6 +188,28 @@ async fn an_aborted_delivery_is_not_taken_for_a_published_one_full_tier() {
 }
 
 #[tokio::test]
+#[ignore = "full: needs Garage"]
+async fn delivery_succeeds_although_another_tool_collects_it_at_once_full_tier() {
+    let [node, _] = nodes(Flavor::Garage);
+    prepare(&node, "file", "name", b"data").await;
+
+    let mut bucket = Some(node.bucket.clone());
+    let mut is_copied = false;
+    node.relay.inject(move |request| {
+        is_copied |= is_copy(request);
+        let is_verification = is_copied && decides(Flavor::Garage, request, "file");
+        bucket.take_if(|_| is_verification)?.delete("file");
+        None
+    });
+
+    let published = node.backend.publish_temporary(&node.at("file"), "name", false).await;
+    assert_eq!(published, Ok(()));
+    assert_eq!(copies(&node, "file"), [true]);
+    assert_eq!(node.bucket.get("file"), None);
+    node.assert_clean();
+}
+
+#[tokio::test]
 #[ignore = "needs MinIO"]
 async fn delivery_that_its_node_did_not_finish_is_consumed_once_its_file_is_collected() {
     let [node, other] = nodes(Flavor::coordinated());
