@@ -369,10 +369,16 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
         std::fs::create_dir_all(workload.root.join("inbox")).map_err(HarnessError::new)?;
     }
 
+    // On Garage, a delivery that a fault interrupts is in doubt if it is collected directly from the bucket. Each such file
+    // must in fact have been delivered, because nothing else writes to the destination.
+    let is_garage = bucket == Some(Store::Garage);
+    let in_doubt = if is_garage { "assume-delivered" } else { "hold" };
+
+    let outbox = format!("/{ACCOUNT}/outbox");
     let spec = json!({
         "source": {"storage": "files", "path": format!("/{ACCOUNT}/inbox"), "stable_for": "0s"},
         "trigger": {"interval": "100ms"},
-        "destinations": [{"storage": "files", "path": format!("/{ACCOUNT}/outbox"), "overwrite": "rename"}],
+        "destinations": [{"storage": "files", "path": outbox, "overwrite": "rename", "in_doubt": in_doubt}],
         "after": "delete",
     });
     cluster.put(&format!("/api/v1/transfers/{TRANSFER}"), &spec)?;
