@@ -218,7 +218,7 @@ async fn delivery_that_its_node_did_not_finish_is_consumed_once_its_file_is_coll
     for how in ["remove", "rename", "remove source", "move source"] {
         let name = &format!("{how} ü");
         let request = other.at(how);
-        let archive = other.at(&format!("{how} archived")).mounted;
+        let archive = other.at(format!("{how} archived")).mounted;
 
         prepare(&node, how, name, b"data").await;
         node.backend
