@@ -378,7 +378,8 @@ impl Cluster {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         } else {
             Err(harness_error!(
-                "argosy {args:?}: {}",
+                "argosy {args:?}: {}{}",
+                String::from_utf8_lossy(&output.stdout),
                 String::from_utf8_lossy(&output.stderr)
             ))
         }
