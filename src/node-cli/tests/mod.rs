@@ -44,7 +44,7 @@ fn validates_arguments_before_sending() {
         Ok(()),
     );
     check(
-        "argosy account create alice --allowed-network 10.0.0.0/8 --allowed-network ::1 --expires 30d --max-sessions none",
+        "argosy account create alice --allowed-network 10.0.0.0/8 --allowed-network ::1 --expires-at 30d --max-sessions none",
         Ok(()),
     );
     check("argosy account create a/b", Err("path separator"));
@@ -54,11 +54,11 @@ fn validates_arguments_before_sending() {
         Err("cannot be used with"),
     );
     check("argosy account create a --password secret", Err("unexpected argument"));
-    check("argosy account create a --expires soon", Err("neither a time"));
+    check("argosy account create a --expires-at soon", Err("neither a time"));
     check("argosy account create a --max-sessions many", Err("whole number"));
     check("argosy account password a --password-stdin", Ok(()));
     check(
-        "argosy account key add alice --file k.pub --expires 30d --wait --wait-timeout 60",
+        "argosy account key add alice --file k.pub --expires-at 30d --wait --wait-timeout 60",
         Ok(()),
     );
     check("argosy account key add alice --wait-timeout 5", Err("--wait"));
@@ -115,7 +115,7 @@ fn validates_arguments_before_sending() {
         Err("viewer, auditor, operator, owner"),
     );
     check(
-        "argosy administrator token create t --administrator anna --expires 2027-01-31T12:00:00Z",
+        "argosy administrator token create t --administrator anna --expires-at 2027-01-31T12:00:00Z",
         Ok(()),
     );
     check("argosy service create sftp --port 22 --host-key main", Ok(()));

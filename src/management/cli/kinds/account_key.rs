@@ -33,7 +33,7 @@ pub enum KeyCommand {
         #[arg(long, value_name = "FILE", default_value = "-")]
         file: PathBuf,
         /// When the keys expire: a timestamp (2027-01-31T12:00:00Z) or a duration from now (30d)
-        #[arg(long, alias = "expires", value_name = "TIME", value_parser = parse::timestamp)]
+        #[arg(long, value_name = "TIME", value_parser = parse::timestamp)]
         expires_at: Option<Value>,
     },
     /// Remove a key and close its sessions on all nodes

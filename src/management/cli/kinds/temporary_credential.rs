@@ -56,7 +56,7 @@ pub struct CreateArgs {
     /// Name of the credential in lists and events; the default is a random one
     credential: Option<Name>,
     /// When it expires: a timestamp (2027-01-31T12:00:00Z) or a duration from now (12h), at most 90d
-    #[arg(long, alias = "expires", value_name = "TIME", value_parser = parse::time)]
+    #[arg(long, value_name = "TIME", value_parser = parse::time)]
     expires_at: UnixMillis,
     /// What it consists of; the default is `key` with --key-file, and otherwise `password`
     #[arg(long = "type", value_name = "TYPE")]

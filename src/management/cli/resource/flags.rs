@@ -9,7 +9,6 @@
 //! | Keyword | Effect |
 //! |---|---|
 //! | `x-flag` | A string replaces the flag's name. `false` omits the field and everything inside it, as `readOnly` does. |
-//! | `x-flag-alias` | A second, hidden name. |
 //! | `x-flag-prefix`, `title` | On a nested object: the prefix and the help heading of its fields' flags. |
 //! | `x-flag-group` | On an optional object of the spec: its name starts every flag inside it, and `--NAME none` removes it. |
 //! | `x-types` | The values of the spec's field `type` to which the field applies. See [`super::types`]. |
@@ -354,7 +353,6 @@ impl Flag {
         let (value_name, parser) = self.parser(create);
         Arg::new(self.id.as_str())
             .long(self.long.as_str())
-            .aliases(self.field["x-flag-alias"].as_str())
             .help(self.help(create))
             .help_heading(self.heading)
             // A new object has nothing to remove.
@@ -576,7 +574,7 @@ mod tests {
         let text = json!({ "type": "string" });
         let inner = json!({
             "min_length": { "type": "integer" },
-            "renamed": { "type": "string", "x-flag": "other", "x-flag-alias": "old" },
+            "renamed": { "type": "string", "x-flag": "other" },
         });
         let properties = json!({
             "port": { "type": "integer", "format": "uint16", "minimum": 1, "description": "The TCP\nport.\n\nMore." },
@@ -638,7 +636,6 @@ mod tests {
                 "--rule-min-length 3 --other x",
                 json!({ "rules": { "min_length": 3, "renamed": "x" } }),
             ),
-            ("--old x", json!({ "rules": { "renamed": "x" } })),
         ] {
             assert_eq!(patch(line).unwrap(), expected, "{line}");
         }

@@ -14,15 +14,9 @@ fn group(kind: Kind) -> clap::Command {
         .clone()
 }
 
-/// Returns the names and aliases of a command's flags.
+/// Returns the names of a command's flags.
 fn flags(command: &clap::Command) -> Vec<&str> {
-    let args = command.get_arguments();
-    args.flat_map(|arg| {
-        arg.get_long()
-            .into_iter()
-            .chain(arg.get_all_aliases().unwrap_or_default())
-    })
-    .collect()
+    command.get_arguments().filter_map(clap::Arg::get_long).collect()
 }
 
 #[test]
@@ -70,13 +64,13 @@ fn builds_commands_only_for_invoked_kind() {
 fn published_flags_keep_their_names() {
     let restrictions = "max-upload-size files-allowed files-denied hours upload-rate download-rate";
     let account = "home-storage home-folder password password-stdin key-file allowed-network max-sessions expires-at \
-                   expires required-auth password-must-change group principal locked-credential";
+                   required-auth password-must-change group principal locked-credential";
     let service = "type port host-key address reset-address banner max-sessions \
                    idle-timeout keepalive \
                    max-connections-per-address drain-timeout allowed-network proxy-network account group user-authority \
                    ssh-policy key-exchange cipher mac host-key-algorithm signature-algorithm legacy-dsa \
-                   certificate tls-min-version tls-min tls-max-version tls-max cipher-suite tls-key-exchange \
-                   client-certificates tls-authority trust passive-ports passive-address passive-network active epsv \
+                   certificate tls-min-version tls-max-version cipher-suite tls-key-exchange \
+                   client-certificates tls-authority passive-ports passive-address passive-network active epsv \
                    data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle-timeout \
                    web-client file-api webdav redirect-port hsts header-timeout web-session-lifetime \
                    brand-name";

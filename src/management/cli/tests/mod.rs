@@ -128,7 +128,7 @@ async fn basic_commands_update_catalog() {
     server.run("account create alice", 3);
     server.run("account disable alice --if-revision 99", 3);
     server.run("account delete alice --if-revision 99", 3);
-    server.run(&format!("account key add alice --file {key_file} --expires 30d"), 0);
+    server.run(&format!("account key add alice --file {key_file} --expires-at 30d"), 0);
     server.run(&format!("account key add alice --file {key_file}"), 1);
     server.run("account set alice --allowed-network 10.0.0.0/8 --max-sessions none", 0);
     server.run("account set alice", 2);

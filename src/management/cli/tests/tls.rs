@@ -87,11 +87,11 @@ fn validates_tls_arguments_before_sending() {
     check("certificate authority revocation-list a ca.crl", Ok(()));
     check("certificate authority revocation-list a", Err("<FILE>"));
     check(
-        "service set s --certificate a --certificate b --tls-min 1.2 --tls-max 1.3 --cipher-suite A,B --tls-key-exchange x",
+        "service set s --certificate a --certificate b --tls-min-version 1.2 --tls-max-version 1.3 --cipher-suite A,B --tls-key-exchange x",
         Ok(()),
     );
-    check("service set s --tls-min 1.1", Err("1.2, 1.3"));
-    check("service set s --client-certificates required --trust a", Ok(()));
+    check("service set s --tls-min-version 1.1", Err("1.2, 1.3"));
+    check("service set s --client-certificates required --tls-authority a", Ok(()));
     check(
         "service set s --client-certificates sometimes",
         Err("off, optional, required"),
@@ -141,7 +141,10 @@ async fn creates_imports_requests_and_assigns_certificates() {
         0,
     );
     server.run("service set ftps --certificate pending", 1);
-    server.run("service set ftps --tls-min 1.3 --tls-key-exchange X25519MLKEM768", 0);
+    server.run(
+        "service set ftps --tls-min-version 1.3 --tls-key-exchange X25519MLKEM768",
+        0,
+    );
     server.run("service set ftps --client-certificates required", 1);
     server.run("certificate delete main", 3);
 
@@ -234,7 +237,7 @@ async fn manages_client_cas_and_account_certificate_rules() {
     server.run("certificate authority list", 0);
     server.run("certificate create main --self-signed --name ftp.example", 0);
     server.run(
-        "service create ftps --type ftps-implicit --port 990 --certificate main --trust partners \
+        "service create ftps --type ftps-implicit --port 990 --certificate main --tls-authority partners \
          --client-certificates optional"
             .replace("  ", " ")
             .as_str(),

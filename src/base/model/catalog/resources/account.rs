@@ -42,7 +42,6 @@ pub struct Account {
     #[schemars(extend("x-filter" = true))]
     pub enabled: bool,
     /// The account is treated as disabled after this time.
-    #[schemars(extend("x-flag-alias" = "expires"))]
     pub expires_at: Option<UnixMillis>,
     /// The credentials required to log in.
     #[schemars(extend("x-label" = "Logs in with"))]

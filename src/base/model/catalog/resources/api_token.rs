@@ -22,7 +22,7 @@ pub struct ApiToken {
     #[schemars(skip)]
     pub secret_hash: [u8; 32],
     /// The token is rejected after this time. A new one lasts 365 days by default.
-    #[schemars(extend("x-flag-alias" = "expires", "x-keep" = true))]
+    #[schemars(extend("x-keep" = true))]
     pub expires_at: Option<UnixMillis>,
 }
 

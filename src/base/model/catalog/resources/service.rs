@@ -526,11 +526,11 @@ pub struct TlsSettings {
     pub certificates: Vec<Ref<Certificate>>,
     /// The oldest accepted TLS version.
     #[default(TlsVersion::V12)]
-    #[schemars(extend("x-flag" = "tls-min-version", "x-flag-alias" = "tls-min"))]
+    #[schemars(extend("x-flag" = "tls-min-version"))]
     pub min_version: TlsVersion,
     /// The newest accepted TLS version.
     #[default(TlsVersion::V13)]
-    #[schemars(extend("x-flag" = "tls-max-version", "x-flag-alias" = "tls-max"))]
+    #[schemars(extend("x-flag" = "tls-max-version"))]
     pub max_version: TlsVersion,
     /// Cipher suites by IANA name, in order of preference.
     #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true))]
@@ -543,7 +543,7 @@ pub struct TlsSettings {
     pub client_certificates: ClientCertificates,
     /// CAs whose client certificates are trusted.
     #[schemars(length(max = MAX_MEMBERSHIPS))]
-    #[schemars(extend("uniqueItems" = true, "x-flag" = "tls-authority", "x-flag-alias" = "trust"))]
+    #[schemars(extend("uniqueItems" = true, "x-flag" = "tls-authority"))]
     pub authorities: Vec<Ref<Authority>>,
 }
 
