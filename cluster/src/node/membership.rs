@@ -340,12 +340,7 @@ impl<M: StateMachine> Node<M> {
             }
         }
         let requests = candidates.into_iter().map(|(matched, voter)| async move {
-            let eligible = match self.ask_to_lead(voter).await {
-                Ok(_) => true,
-                // An older release lacks this route, but the response shows that the node is running.
-                Err(CallError::Rejected { status, .. }) => status == serve::NO_SUCH_ROUTE,
-                Err(_) => false,
-            };
+            let eligible = self.ask_to_lead(voter).await.is_ok();
             eligible.then_some((matched, voter))
         });
         let successors = join_all(requests).await;

@@ -51,7 +51,7 @@ pub(super) const JOIN: &str = "/node/join";
 /// Membership change, handled by the leader.
 pub(super) const MEMBERSHIP: &str = "/node/membership";
 /// Status for an unknown route, which a node running a different release may return.
-pub(super) const NO_SUCH_ROUTE: u16 = 404;
+const NO_SUCH_ROUTE: u16 = 404;
 /// Status of a [`SUCCESSOR`] request to a drained node.
 pub(super) const DRAINED: u16 = 409;
 /// Prefix of the application's routes.

@@ -126,8 +126,7 @@ impl SledStore {
             packs::trigger_eviction(&tree, &key, value.len())?;
         }
 
-        let head: StateHeaderV1 =
-            head.ok_or_else(|| invalid_data("the state header is missing or was written by an older release"))?;
+        let head: StateHeaderV1 = head.ok_or_else(|| invalid_data("the state header is missing"))?;
         if head.rows != rows.len() as u64 || head.state_hash != hash.to_be_bytes() {
             return Err(invalid_data("the rows do not match the recorded state hash"));
         }
