@@ -46,22 +46,8 @@ pub fn excerpt(text: &str, max_chars: usize) -> String {
 /// Decodes UTF-8, or UTF-16 with a byte order mark as Windows PowerShell writes it. Removes the byte order mark, and
 /// replaces CRLF with LF.
 pub fn decode_text(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| match bytes.as_chunks::<2>() {
-        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit))
-            .map(Result::ok)
-            .collect::<Option<String>>(),
-        _ => None,
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => std::str::from_utf8(rest).ok().map(str::to_owned),
-    }?;
-    Some(if text.contains("\r\n") {
-        text.replace("\r\n", "\n")
-    } else {
-        text
-    })
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    (!has_errors).then(|| text.replace("\r\n", "\n"))
 }
 
 /// Returns the first `max_chars` characters of `text`.

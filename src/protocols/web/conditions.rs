@@ -1,4 +1,7 @@
 //! Conditional and range requests (RFC 9110, sections 13 and 14). Performs no I/O.
+//!
+//! The `headers` crate is no replacement: it takes any later date in `If-Range` for a match, which joins two versions of a
+//! file, and finds no range in a suffix that is longer than the file.
 
 use argosy_model::clock::UnixMillis;
 use argosy_vfs::Attributes;

@@ -3,13 +3,14 @@
 //! Supports PBES2 with PBKDF2 (RFC 8018), and the legacy schemes with 3DES and 40-bit RC2 that Windows and `openssl
 //! pkcs12 -legacy` write.
 
-use argosy_model::x509::{Certificate, X509ParseError, der};
+use argosy_model::x509::{Certificate, X509ParseError};
 use argosy_util::error::explained;
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
+use der::asn1::AnyRef;
+use der::{Decode, Tag, Tagged};
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error as KeystoreError;
-use pkcs5::der::Decode;
 use pkcs5::pbes2;
 use pkcs12::kdf::{Pkcs12KeyType, derive_key};
 use pkcs12::pbe_params::Pkcs12PbeParams;
@@ -19,7 +20,6 @@ use zeroize::Zeroizing;
 use super::limits::{MAX_PKCS12_ITERATIONS, MAX_PKCS12_PARTS};
 use super::{TlsKeyError, TlsKeyPair, chain, import_private_key, pem};
 
-const OCTET_STRING: u8 = 0x04;
 /// The DER encoding of the PBES2 object identifier.
 const PBES2: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0d";
 /// The DER encodings of the identifiers of the supported legacy schemes (RFC 7292, appendix C).
@@ -113,10 +113,10 @@ impl DerivationCost {
     /// DER has only one encoding of an identifier, so a byte search finds every use of it.
     fn add(&mut self, bytes: &[u8], password: &str) -> Result<(), Pkcs12Error> {
         for rest in (0..bytes.len()).map(|index| &bytes[index..]) {
-            let parameters_of = |id: &[u8]| rest.strip_prefix(id).and_then(der::element);
+            let parameters_of = |id: &[u8]| rest.strip_prefix(id);
             if let Some(parameters) = parameters_of(PBES2) {
-                let scheme =
-                    pbes2::Parameters::from_der(parameters.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
+                let (scheme, following) =
+                    pbes2::Parameters::from_der_partial(parameters).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
                 self.count(
                     scheme
                         .kdf
@@ -124,7 +124,7 @@ impl DerivationCost {
                         .ok_or(Pkcs12Error::UnsupportedAlgorithm)?
                         .iteration_count,
                 )?;
-                if let Some(encrypted) = encrypted_bags(parameters) {
+                if let Some(encrypted) = encrypted_bags(following) {
                     let bags = scheme.decrypt(password, encrypted);
                     self.add(&Zeroizing::new(bags.map_err(|_| Pkcs12Error::WrongPassword)?), password)?;
                 }
@@ -141,14 +141,15 @@ impl DerivationCost {
     /// Adds a use of the legacy scheme with the cipher `C`, and the derivations in the part that it encrypts.
     fn add_legacy<C: BlockCipherDecrypt + KeyInit>(
         &mut self,
-        parameters: der::Element<'_>,
+        parameters: &[u8],
         key_bytes: usize,
         password: &str,
     ) -> Result<(), Pkcs12Error> {
-        let scheme = Pkcs12PbeParams::from_der(parameters.raw).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
+        let (scheme, following) =
+            Pkcs12PbeParams::from_der_partial(parameters).map_err(|_| Pkcs12Error::UnsupportedAlgorithm)?;
         self.count(scheme.iterations.unsigned_abs())?;
 
-        let Some(encrypted) = encrypted_bags(parameters) else {
+        let Some(encrypted) = encrypted_bags(following) else {
             return Ok(());
         };
 
@@ -194,18 +195,18 @@ impl DerivationCost {
     }
 }
 
-/// Returns the data after the `parameters` of a scheme, unless it is an OCTET STRING, which is an encrypted key. Anything
-/// else is a list of bags, which may be encrypted again.
-fn encrypted_bags(parameters: der::Element<'_>) -> Option<&[u8]> {
-    let next = der::element(parameters.rest)?;
-    (next.tag != OCTET_STRING).then_some(next.contents)
+/// Returns the contents of the element that follows the parameters of a scheme, unless it is an OCTET STRING, which is an
+/// encrypted key. Anything else is a list of bags, which may be encrypted again.
+fn encrypted_bags(following: &[u8]) -> Option<&[u8]> {
+    let (next, _) = AnyRef::from_der_partial(following).ok()?;
+    (next.tag() != Tag::OctetString).then_some(next.value())
 }
 
 #[cfg(test)]
 mod tests {
     use argosy_model::x509::testing::{anchor, cross_sign, intermediate_issuer, issue, issuer};
     use cbc::cipher::BlockModeEncrypt;
-    use pkcs5::der::Encode;
+    use der::Encode;
 
     use super::*;
 
@@ -233,7 +234,8 @@ mod tests {
     /// Returns PBES2 parameters and their encoding, preceded by the identifier.
     fn pbes2(iterations: u32) -> (pbes2::Parameters, Vec<u8>) {
         let scheme = pbes2::Parameters::generate_pbkdf2_sha256_aes256cbc(iterations, b"saltsalt", [0; 16]).unwrap();
-        let encoded = [PBES2, &scheme.to_der().unwrap(), &[OCTET_STRING, 0]].concat();
+        let empty_octet_string = b"\x04\x00";
+        let encoded = [PBES2, &scheme.to_der().unwrap(), empty_octet_string].concat();
         (scheme, encoded)
     }
 

@@ -1,9 +1,11 @@
 //! The text formats of SSH public keys: OpenSSH lines with their options, RFC 4716 and PEM (RFC 7468).
 
-use argosy_model::x509::der::{self, INTEGER, SEQUENCE};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use der::Decode;
+use der::asn1::{IntRef, ObjectIdentifier};
 use russh::keys::PublicKey;
+use spki::SubjectPublicKeyInfoRef;
 
 use super::SshKeyError;
 
@@ -28,16 +30,15 @@ const HARMLESS_OPTIONS: [&str; 16] = [
     "x11-forwarding",
 ];
 
-const OBJECT_IDENTIFIER: u8 = 0x06;
-/// The encoded identifiers of key algorithms and curves (RFC 3279, RFC 5480 and RFC 8410).
-const RSA: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01";
-const DSA: &[u8] = b"\x2a\x86\x48\xce\x38\x04\x01";
-const ECDSA: &[u8] = b"\x2a\x86\x48\xce\x3d\x02\x01";
-const ED25519: &[u8] = b"\x2b\x65\x70";
-const CURVES: [(&[u8], &str); 3] = [
-    (b"\x2a\x86\x48\xce\x3d\x03\x01\x07", "nistp256"),
-    (b"\x2b\x81\x04\x00\x22", "nistp384"),
-    (b"\x2b\x81\x04\x00\x23", "nistp521"),
+/// The identifiers of key algorithms and curves (RFC 3279, RFC 5480 and RFC 8410).
+const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
+const DSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10040.4.1");
+const ECDSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
+const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
+const CURVES: [(ObjectIdentifier, &str); 3] = [
+    (ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7"), "nistp256"),
+    (ObjectIdentifier::new_unwrap("1.3.132.0.34"), "nistp384"),
+    (ObjectIdentifier::new_unwrap("1.3.132.0.35"), "nistp521"),
 ];
 /// The first byte of an uncompressed point (SEC 1, section 2.3.3), the only form that SSH clients send.
 const UNCOMPRESSED_POINT: u8 = 0x04;
@@ -197,41 +198,30 @@ fn unsupported_option(name: &str) -> SshKeyError {
 
 /// Converts a SubjectPublicKeyInfo (RFC 5280, section 4.1) to the SSH encoding.
 fn from_spki(bytes: &[u8]) -> Option<Vec<u8>> {
-    let algorithm = der::expect(der::expect(bytes, SEQUENCE)?.contents, SEQUENCE)?;
-    let key = der::bit_string(algorithm.rest)?;
-    let id = der::expect(algorithm.contents, OBJECT_IDENTIFIER)?;
-    match id.contents {
+    let spki = SubjectPublicKeyInfoRef::from_der(bytes).ok()?;
+    let key = spki.subject_public_key.as_bytes()?;
+    match spki.algorithm.oid {
         RSA => from_pkcs1(key),
         ED25519 => ssh_strings(&[b"ssh-ed25519", key]),
         ECDSA if key.first() == Some(&UNCOMPRESSED_POINT) => {
-            let curve = der::expect(id.rest, OBJECT_IDENTIFIER)?.contents;
+            let curve = spki.algorithm.parameters_oid().ok()?;
             let (_, curve) = CURVES.into_iter().find(|(known, _)| *known == curve)?;
             ssh_strings(&[format!("ecdsa-sha2-{curve}").as_bytes(), curve.as_bytes(), key])
         }
         DSA => {
-            let [p, q, g] = integers(id.rest)?;
-            ssh_strings(&[b"ssh-dss", p, q, g, der::expect(key, INTEGER)?.contents])
+            let parameters: Vec<IntRef<'_>> = spki.algorithm.parameters?.decode_as().ok()?;
+            let [p, q, g] = parameters.try_into().ok()?;
+            let y = IntRef::from_der(key).ok()?;
+            ssh_strings(&[b"ssh-dss", p.as_bytes(), q.as_bytes(), g.as_bytes(), y.as_bytes()])
         }
         _ => None,
     }
 }
 
-/// Converts an RSAPublicKey (RFC 8017, appendix A.1.1) to the SSH encoding.
+/// Converts an RSAPublicKey (RFC 8017, appendix A.1.1) to the SSH encoding, whose `mpint` has the bytes of an INTEGER.
 fn from_pkcs1(bytes: &[u8]) -> Option<Vec<u8>> {
-    let [modulus, exponent] = integers(bytes)?;
-    ssh_strings(&[b"ssh-rsa", exponent, modulus])
-}
-
-/// Returns the contents of a SEQUENCE of `N` integers. SSH encodes an `mpint` in the same way.
-fn integers<const N: usize>(bytes: &[u8]) -> Option<[&[u8]; N]> {
-    let mut rest = der::expect(bytes, SEQUENCE)?.contents;
-    let mut integers = [rest; N];
-    for integer in &mut integers {
-        let element = der::expect(rest, INTEGER)?;
-        *integer = element.contents;
-        rest = element.rest;
-    }
-    rest.is_empty().then_some(integers)
+    let [modulus, exponent] = Vec::<IntRef<'_>>::from_der(bytes).ok()?.try_into().ok()?;
+    ssh_strings(&[b"ssh-rsa", exponent.as_bytes(), modulus.as_bytes()])
 }
 
 /// Concatenates `fields`, each preceded by its length (RFC 4251, section 5).

@@ -2,13 +2,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use der::asn1::{AnyRef, ObjectIdentifier};
+use der::{EncodingRules, Reader, SliceReader};
 
-use super::der::{self, SEQUENCE};
 use super::{Certificate, verify_signature};
 
-const SIGNED_DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02";
-/// `[0]`, constructed.
-const FIRST: u8 = 0xa0;
+const SIGNED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.2");
+const SEQUENCE: u8 = 0x30;
 const INDEFINITE_LENGTH: u8 = 0x80;
 /// The labels of the PEM sections that can have certificates.
 const LABELS: [&str; 5] = ["CERTIFICATE", "X509 CERTIFICATE", "PKCS7", "PKCS #7 SIGNED DATA", "CMS"];
@@ -30,7 +30,7 @@ pub fn from_file(mut bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     while !bytes.is_empty() {
         let length;
         if is_binary(bytes) {
-            length = bytes.len() - skip(bytes)?.len();
+            length = first_element_length(bytes).ok()?;
             found.extend(from_binary(&bytes[..length])?);
         } else {
             length = bytes.windows(2).position(is_binary).unwrap_or(bytes.len());
@@ -59,20 +59,27 @@ fn from_pem(text: &str) -> Option<Vec<Vec<u8>>> {
 
 /// Returns the certificates of a PKCS #7 file, each before its issuer. Any other input is taken for one certificate.
 fn from_binary(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let Some(content) = enter(bytes, SEQUENCE).and_then(|fields| fields.strip_prefix(SIGNED_DATA)) else {
+    let Ok(mut signed_data) = signed_data_fields(bytes) else {
         return Some(vec![bytes.to_vec()]);
     };
-    if !skip(bytes)?.is_empty() {
+    if first_element_length(bytes).ok()? != bytes.len() {
         return None;
     }
-    let fields = enter(enter(content, FIRST)?, SEQUENCE)?;
-    let version = der::element(fields)?;
-    let mut rest = enter(skip(skip(version.rest)?)?, FIRST)?;
-    let mut unordered = Vec::new();
-    while let Some(element) = der::expect(rest, SEQUENCE) {
-        unordered.push(Certificate::parse(element.raw).ok()?);
-        rest = element.rest;
+
+    // The version, the digest algorithms and the content precede the certificates, whose tag is `[0]`.
+    for _ in 0..3 {
+        signed_data.decode::<AnyRef<'_>>().ok()?;
     }
+    if signed_data.peek_byte() != Some(0xa0) {
+        return None;
+    }
+
+    let mut certificates = enter(&mut signed_data).ok()?;
+    let mut unordered = Vec::new();
+    while certificates.peek_byte() == Some(SEQUENCE) {
+        unordered.push(Certificate::parse(certificates.tlv_bytes().ok()?).ok()?);
+    }
+
     let mut ordered = Vec::new();
     while !unordered.is_empty() {
         let is_leaf = |candidate: &Certificate| !unordered.iter().any(|other| is_named_issuer(candidate, other));
@@ -82,31 +89,30 @@ fn from_binary(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(ordered)
 }
 
-/// Returns the input from the contents of its first element on. Bouncy Castle writes indefinite lengths.
-fn enter(bytes: &[u8], tag: u8) -> Option<&[u8]> {
-    let indefinite = bytes.strip_prefix(&[tag, INDEFINITE_LENGTH]);
-    indefinite.or_else(|| Some(der::expect(bytes, tag)?.contents))
+/// Returns a reader of the `SignedData` in a PKCS #7 file, or an error for any other input.
+fn signed_data_fields(bytes: &[u8]) -> der::Result<SliceReader<'_>> {
+    let mut content_info = enter(&mut reader(bytes)?)?;
+    let content_type: ObjectIdentifier = content_info.decode()?;
+    if content_type != SIGNED_DATA {
+        return Err(der::ErrorKind::OidUnknown { oid: content_type }.into());
+    }
+    enter(&mut enter(&mut content_info)?)
 }
 
-/// Returns the input after its first element.
-fn skip(mut bytes: &[u8]) -> Option<&[u8]> {
-    let mut depth = 0_usize;
-    loop {
-        match bytes {
-            [0, 0, rest @ ..] => {
-                depth = depth.checked_sub(1)?;
-                bytes = rest;
-            }
-            [_, INDEFINITE_LENGTH, rest @ ..] => {
-                depth += 1;
-                bytes = rest;
-            }
-            _ => bytes = der::element(bytes)?.rest,
-        }
-        if depth == 0 {
-            return Some(bytes);
-        }
-    }
+/// Consumes the next element of `outer`, and returns a reader of its contents.
+fn enter<'a>(outer: &mut SliceReader<'a>) -> der::Result<SliceReader<'a>> {
+    reader(outer.decode::<AnyRef<'a>>()?.value())
+}
+
+fn first_element_length(bytes: &[u8]) -> der::Result<usize> {
+    let mut reader = reader(bytes)?;
+    reader.decode::<AnyRef<'_>>()?;
+    reader.position().try_into()
+}
+
+/// Returns a reader of BER, because Bouncy Castle writes indefinite lengths.
+fn reader(bytes: &[u8]) -> der::Result<SliceReader<'_>> {
+    SliceReader::new_with_encoding_rules(bytes, EncodingRules::Ber)
 }
 
 fn is_named_issuer(issuer: &Certificate, subject: &Certificate) -> bool {

@@ -4,11 +4,13 @@ use std::sync::{Arc, OnceLock};
 
 use argosy_util::crypto::sha256;
 use argosy_util::error::Explain;
+use der::Reader;
+use der::asn1::AnyRef;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::limits::{MAX_ALT_NAMES, MAX_CERTIFICATE_BYTES, MAX_NAME_BYTES};
-use super::{der, name, signature};
+use super::{name, signature};
 use crate::clock::UnixMillis;
 
 /// An invalid DER certificate or CRL. The message follows a field name.
@@ -102,9 +104,9 @@ impl KeyKind {
             Some((P384, _)) => Self::P384,
             Some((ED25519, _)) => Self::Ed25519,
             Some((algorithm, key)) if algorithm.starts_with(RSA) => {
-                let modulus = der::expect(key, der::SEQUENCE).and_then(|key| der::expect(key.contents, der::INTEGER));
+                let modulus = signature::sequence_fields(key).and_then(|mut fields| fields.decode::<AnyRef<'_>>());
                 let bits = modulus.map_or(0, |modulus| {
-                    let digits: &[u8] = modulus.contents.strip_prefix(&[0]).unwrap_or(modulus.contents);
+                    let digits: &[u8] = modulus.value().strip_prefix(&[0]).unwrap_or(modulus.value());
                     let unused = digits.first().map_or(0, |first| first.leading_zeros() as usize);
                     digits.len() * 8 - unused
                 });

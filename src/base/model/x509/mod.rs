@@ -5,7 +5,6 @@
 pub mod bundle;
 mod certificate;
 mod client;
-pub mod der;
 pub mod limits;
 pub mod name;
 mod revocation;

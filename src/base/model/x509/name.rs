@@ -1,10 +1,10 @@
 //! Text forms of X.509 names: distinguished names as in RFC 4514, and subject alternative names as `KIND:VALUE`.
 
 use argosy_util::error::Explain;
+use der::asn1::AnyRef;
+use der::{Decode, Tagged};
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Name;
-
-use super::der;
 
 /// An invalid subject or alternative name. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -151,13 +151,13 @@ pub fn format_alt_name(name: &GeneralName<'_>) -> Option<String> {
         }
         GeneralName::OtherName(id, value) if id.to_id_string() == UPN_OID => {
             // `[0] EXPLICIT UTF8String`. The parser may or may not have removed the outer tag.
-            let first = der::element(value)?;
-            let inner = if first.tag == 0xa0 {
-                der::element(first.contents)?
+            let first = AnyRef::from_der(value).ok()?;
+            let inner = if first.tag().is_context_specific() {
+                AnyRef::from_der(first.value()).ok()?
             } else {
                 first
             };
-            format!("upn:{}", std::str::from_utf8(inner.contents).ok()?)
+            format!("upn:{}", std::str::from_utf8(inner.value()).ok()?)
         }
         _ => return None,
     })

@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
+use der::Reader;
+use der::asn1::{IntRef, SequenceRef};
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use super::limits::MAX_CRL_BYTES;
-use super::{CertificateMetadata, der, name};
+use super::signature::sequence_fields;
+use super::{CertificateMetadata, name};
 use crate::clock::UnixMillis;
 use crate::x509::X509ParseError;
 
@@ -69,13 +72,14 @@ impl RevocationList {
 
     /// Returns the issuer in DER, or `None` if the bytes are not a CRL.
     ///
-    /// This uses no third-party parser, so that every release returns the same result.
+    /// The state machine uses this, so every release must return the same result. It therefore only skips the fields
+    /// before the issuer, and does not depend on what a parser of CRLs accepts.
     pub fn issuer(&self) -> Option<&[u8]> {
-        let signed = der::expect(&self.der, der::SEQUENCE)?;
-        let contents = der::expect(signed.contents, der::SEQUENCE)?.contents;
-        let version = der::expect(contents, der::INTEGER);
-        let algorithm = der::expect(version.map_or(contents, |version| version.rest), der::SEQUENCE)?;
-        Some(der::expect(algorithm.rest, der::SEQUENCE)?.raw)
+        let signed = sequence_fields(&self.der).ok()?.tlv_bytes().ok()?;
+        let mut fields = sequence_fields(signed).ok()?;
+        let _version: Option<IntRef<'_>> = fields.decode().ok()?;
+        let _algorithm: &SequenceRef = fields.decode().ok()?;
+        fields.tlv_bytes().ok()
     }
 
     /// Returns whether the CRL revokes the certificate with this issuer (in DER) and serial number. A CRL that cannot

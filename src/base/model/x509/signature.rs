@@ -1,10 +1,10 @@
 //! Verifies signatures on certificates and CRLs, using the algorithms that rustls supports.
 
 use argosy_util::error::explained;
+use der::asn1::{BitStringRef, SequenceRef};
+use der::{Decode, Reader, SliceReader};
 use rustls::crypto::aws_lc_rs;
 use rustls_pki_types::SignatureVerificationAlgorithm;
-
-use super::der::{self, SEQUENCE};
 
 /// An unacceptable signature on a certificate or CRL. The message follows a field name.
 #[explained]
@@ -29,13 +29,11 @@ struct SignedData<'a> {
 
 impl<'a> SignedData<'a> {
     fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let outer = der::expect(bytes, SEQUENCE)?;
-        let message = der::expect(outer.contents, SEQUENCE)?;
-        let algorithm = der::expect(message.rest, SEQUENCE)?;
+        let mut fields = sequence_fields(bytes).ok()?;
         Some(Self {
-            message: message.raw,
-            algorithm: algorithm.contents,
-            signature: der::bit_string(algorithm.rest)?,
+            message: fields.tlv_bytes().ok()?,
+            algorithm: fields.decode::<&SequenceRef>().ok()?.as_bytes(),
+            signature: fields.decode::<BitStringRef<'_>>().ok()?.as_bytes()?,
         })
     }
 
@@ -80,7 +78,14 @@ pub fn verify_signature(signed: &[u8], spki: &[u8]) -> Result<(), SignatureError
 
 /// Splits a SubjectPublicKeyInfo into the contents of its AlgorithmIdentifier and the public key.
 pub(super) fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
-    let outer = der::expect(spki, SEQUENCE)?;
-    let algorithm = der::expect(outer.contents, SEQUENCE)?;
-    Some((algorithm.contents, der::bit_string(algorithm.rest)?))
+    let mut fields = sequence_fields(spki).ok()?;
+    let algorithm: &SequenceRef = fields.decode().ok()?;
+    let key: BitStringRef<'_> = fields.decode().ok()?;
+    Some((algorithm.as_bytes(), key.as_bytes()?))
+}
+
+/// Returns a reader of the fields of the SEQUENCE with which `bytes` starts.
+pub(super) fn sequence_fields(bytes: &[u8]) -> der::Result<SliceReader<'_>> {
+    let (sequence, _) = <&SequenceRef>::from_der_partial(bytes)?;
+    SliceReader::new(sequence.as_bytes())
 }

@@ -1,5 +1,7 @@
 //! Parser for versions 1 and 2 of the PROXY protocol (HAProxy specification, 2020/03/05).
 //!
+//! The crates for this protocol (ppp, proxy-header, proxy-protocol-codec) do not verify the checksum of version 2.
+//!
 //! The parser does no I/O. [`read`](super::proxy::read) reads a header from a socket.
 
 pub(super) mod read;

@@ -68,29 +68,9 @@ pub fn apply(current: &Value, patch: Map<String, Value>, schema: &Value) -> Valu
     {
         fields.retain(|name, _| schema["properties"].get(name).is_some());
     }
-    let mut merged = merge(current, &patch);
-    restore_nulls(schema, &patch, &mut merged);
-    merged
-}
-
-/// Implements `MergePatch` from RFC 7396, section 2. The JSON parser's depth limit bounds the recursion.
-fn merge(target: Value, patch: &Value) -> Value {
-    let Value::Object(patch) = patch else {
-        return patch.clone();
-    };
-    let mut target = match target {
-        Value::Object(target) => target,
-        _ => Map::new(),
-    };
-    for (name, value) in patch {
-        if value.is_null() {
-            target.remove(name);
-        } else {
-            let before = target.remove(name).unwrap_or(Value::Null);
-            target.insert(name.clone(), merge(before, value));
-        }
-    }
-    Value::Object(target)
+    json_patch::merge(&mut current, &patch);
+    restore_nulls(schema, &patch, &mut current);
+    current
 }
 
 /// The media types accepted for a patch.
@@ -114,34 +94,6 @@ mod tests {
         ] {
             let patch = Map::from_iter([("action".to_owned(), patch)]);
             assert_eq!(apply(&current, patch, &schema)["action"], expected);
-        }
-    }
-
-    #[test]
-    fn matches_rfc_7396_examples() {
-        // RFC 7396, appendix A.
-        for (target, patch, expected) in [
-            (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
-            (json!({"a": "b"}), json!({"b": "c"}), json!({"a": "b", "b": "c"})),
-            (json!({"a": "b"}), json!({"a": null}), json!({})),
-            (json!({"a": "b", "b": "c"}), json!({"a": null}), json!({"b": "c"})),
-            (json!({"a": ["b"]}), json!({"a": "c"}), json!({"a": "c"})),
-            (json!({"a": "c"}), json!({"a": ["b"]}), json!({"a": ["b"]})),
-            (
-                json!({"a": {"b": "c"}}),
-                json!({"a": {"b": "d", "c": null}}),
-                json!({"a": {"b": "d"}}),
-            ),
-            (json!({"a": [{"b": "c"}]}), json!({"a": [1]}), json!({"a": [1]})),
-            (json!(["a", "b"]), json!(["c", "d"]), json!(["c", "d"])),
-            (json!({"a": "b"}), json!(["c"]), json!(["c"])),
-            (json!({"a": "foo"}), json!(null), json!(null)),
-            (json!({"a": "foo"}), json!("bar"), json!("bar")),
-            (json!({"e": null}), json!({"a": 1}), json!({"e": null, "a": 1})),
-            (json!([1, 2]), json!({"a": "b", "c": null}), json!({"a": "b"})),
-            (json!({}), json!({"a": {"bb": {"ccc": null}}}), json!({"a": {"bb": {}}})),
-        ] {
-            assert_eq!(merge(target.clone(), &patch), expected, "{target} {patch}");
         }
     }
 }

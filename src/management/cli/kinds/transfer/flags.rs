@@ -191,6 +191,7 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Unlike a merge patch, this keeps nulls, which remove a secret.
 fn merge(target: &mut Value, patch: &Value) {
     match (target, patch) {
         (Value::Object(target), Value::Object(fields)) => {
