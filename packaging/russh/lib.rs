@@ -1,4 +1,4 @@
-//! russh with one patch, which `build.rs` applies. See `README.md`.
+//! russh, as `build.rs` has modified it. See `README.md`.
 
 // Cargo silences the lints of a crate from a registry, but not those of a member of the workspace.
 #![allow(warnings, clippy::all, macro_expanded_macro_exports_accessed_by_absolute_paths)]
