@@ -207,6 +207,9 @@ def check(record):
     with serving(WORK / "restored"):
         check_node(WORK / "restored", expected)
 
+    # A record without interfaces is from a build of which only the data must open.
+    if not (record / "names.txt.gz").exists():
+        return
     problems = sorted(set(gzip.decompress((record / "names.txt.gz").read_bytes()).decode().splitlines()) - set(names))
     for api, document in documents.items():
         problems += Comparison(json.loads(gzip.decompress((record / f"openapi-{api}.json.gz").read_bytes())), document).breaks()

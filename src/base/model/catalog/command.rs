@@ -87,7 +87,7 @@ pub struct Transaction {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub operational: Vec<OperationalOp>,
     /// What happens to the files of deleted partners.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", alias = "partner_files")]
     pub file_requests: Vec<FileRequest>,
     /// What a file says about objects, which need not change. A record needs the right to write its object.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -6,6 +6,8 @@
 //!
 //! Object rows are the exception to "JSON": they start with a fixed binary header, because all of them are in memory.
 
+pub(crate) mod migrate;
+
 use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -70,7 +72,8 @@ fn decode_spec(kind: Kind, json: &[u8]) -> Result<Spec, CodecError> {
     if kind == Kind::Account {
         return serde_json::from_slice(json).map(Spec::Account).map_err(failed);
     }
-    let value = serde_json::from_slice(json).map_err(failed)?;
+    let mut value = serde_json::from_slice(json).map_err(failed)?;
+    migrate::spec(kind, &mut value);
     kind.deserialize_spec(&value)
         .map_err(|cause| error(kind.as_str(), cause))
 }

@@ -30,7 +30,7 @@ use super::suspensions::Suspension;
 use super::totp_usage::{TotpOp, TotpUsage};
 use super::{Row, Table};
 use crate::catalog::limits::{MAX_JOB_STATE_KEY_BYTES, MAX_JOB_STATE_VALUE_BYTES};
-use crate::catalog::{BackupSchedule, Kind, ObjectKey, Rejection, StoragePath, TotpId, Violation};
+use crate::catalog::{BackupSchedule, Kind, ObjectKey, Rejection, StoragePath, TotpId, Violation, codec};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -431,6 +431,7 @@ impl OperationalState {
         }
 
         Ok(key.starts_with(STATE_PREFIX.as_bytes())
+            || codec::migrate::is_retired(key)
             || self.leases.restore(key, row)?
             || self.alerts.restore(key, row)?
             || self.handlers.restore(key, row)?

@@ -30,8 +30,11 @@ pub trait Row: Serialize + DeserializeOwned {
 
     /// Decodes a stored row. Returns `None` if it belongs to another table.
     fn decode(key: &[u8], row: &[u8]) -> Result<Option<(Self::Key, Self)>, CodecError> {
-        let key = key.strip_prefix(Self::PREFIX.as_bytes()).and_then(Self::Key::decode);
-        key.map(|key| Ok((key, codec::decode(Self::PREFIX, row)?))).transpose()
+        let Some(key) = key.strip_prefix(Self::PREFIX.as_bytes()).and_then(Self::Key::decode) else {
+            return Ok(None);
+        };
+        let row = codec::migrate::row(Self::PREFIX, row)?;
+        Ok(Some((key, codec::decode(Self::PREFIX, &row)?)))
     }
 }
 
