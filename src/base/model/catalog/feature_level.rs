@@ -5,5 +5,5 @@
 //!
 //! [`KindMetadata::since`]: super::KindMetadata::since
 
-/// The highest level that this build supports.
-pub const NEWEST: u32 = 1;
+/// The highest level that this build supports. Release 0.1.0 has level 1, and 0.2.0 has level 2.
+pub const NEWEST: u32 = 2;
