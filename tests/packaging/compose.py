@@ -104,7 +104,7 @@ def create_network():
     # crun rejects a mix of both cgroup versions.
     run("mount", "-t", "tmpfs", "tmpfs", "/sys/fs/cgroup")
     run("mount", "-t", "cgroup2", "cgroup2", "/sys/fs/cgroup")
-    commands = ["link add bridge0 up type bridge", f"address add {GATEWAY}/24 dev bridge0"]
+    commands = ["link add bridge0 address 02:00:00:00:00:fe up type bridge", f"address add {GATEWAY}/24 dev bridge0"]
     for name, address in ADDRESSES.items():
         commands += [
             f"netns add {name}",

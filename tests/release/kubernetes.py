@@ -25,7 +25,7 @@ def isolate(folder):
         run("mount", "--bind", file, f"/proc/sys/{path}")
     for path in "/run", "/var/log", "/var/lib", "/opt", "/usr/libexec":
         run("mount", "-t", "tmpfs", "tmpfs", path)
-    network = ["link set lo up", "link add cni0 up type bridge", f"address add {HOST}/24 dev cni0", f"route add {SERVICES} dev cni0"]
+    network = ["link set lo up", "link add cni0 address 02:00:00:00:00:fe up type bridge", f"address add {HOST}/24 dev cni0", f"route add {SERVICES} dev cni0"]
     run("ip", "-batch", "-", input="\n".join(network) + "\n")
 
 

@@ -35,6 +35,9 @@ impl Namespaces {
             third_octet: u8::try_from(number % 250).unwrap_or(1),
         };
         run_command(&["ip", "link", "add", "name", &net.bridge, "type", "bridge"])?;
+        // By default, a bridge takes the lowest MAC address of its ports. A node that has learned it before the next node is
+        // added then cannot reach the host until its ARP entry expires.
+        run_command(&["ip", "link", "set", &net.bridge, "address", "02:00:00:00:00:fe"])?;
         let address = format!("{}/24", net.host_address());
         run_command(&["ip", "address", "add", &address, "dev", &net.bridge])?;
         run_command(&["ip", "link", "set", &net.bridge, "up"])?;
