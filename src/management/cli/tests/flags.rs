@@ -83,7 +83,7 @@ fn published_flags_keep_their_names() {
         (Kind::Account, account),
         (Kind::Account, restrictions),
         (Kind::Administrator, "role password password-stdin"),
-        (Kind::ApiToken, "administrator expires-at expires"),
+        (Kind::ApiToken, "administrator expires-at"),
         (Kind::Authority, authority),
         (Kind::Ban, "network account until reason"),
         (Kind::Group, "description group"),

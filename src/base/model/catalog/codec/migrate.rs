@@ -135,7 +135,7 @@ mod tests {
         });
         let removal: Removal = stored("removal/7-00000000000000ff", &row);
 
-        assert_eq!(removal.owner.to_string(), "partner/acme");
+        assert_eq!(json!(removal.owner), json!({ "kind": "partner", "name": "acme" }));
         assert_eq!(json!(Vec::from_iter(removal.locations())), json!([location]));
         assert_eq!(
             stored::<Removal>("removal/7-00000000000000ff", &json!(removal)),
