@@ -7,5 +7,5 @@ mod follow;
 mod history;
 mod ordinary_user;
 pub(super) mod profiles;
-mod tutorial;
+pub mod tutorial;
 mod windows;

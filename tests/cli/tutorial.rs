@@ -1,6 +1,7 @@
 //! Runs the commands of the tutorial as written.
 
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use crate::support::{process, repository_root};
 
@@ -28,11 +29,21 @@ fn to_script(page: &str) -> String {
 
 #[test]
 fn tutorial_works_for_an_ordinary_user() {
-    let page = std::fs::read_to_string(repository_root().join("docs/getting-started/tutorial.md")).unwrap();
+    follow_tutorial(
+        repository_root(),
+        &[("argosy", Path::new(env!("CARGO_BIN_EXE_argosy")))],
+    );
+}
+
+/// Runs the tutorial of the source tree `source`, with each of `programs` on the `PATH` under its name.
+pub fn follow_tutorial(source: &Path, programs: &[(&str, &Path)]) {
+    let page = std::fs::read_to_string(source.join("docs/getting-started/tutorial.md")).unwrap();
     // The user `nobody` may be unable to reach the target directory.
     let home = tempfile::tempdir().unwrap();
     std::fs::set_permissions(home.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
-    std::fs::copy(env!("CARGO_BIN_EXE_argosy"), home.path().join("argosy")).unwrap();
+    for (name, program) in programs {
+        std::fs::copy(program, home.path().join(name)).unwrap();
+    }
 
     // The network namespace frees the tutorial's ports. The PID namespace ends its nodes when the script ends. Its
     // first process stays root, because changing the user would clear the parent-death signal.

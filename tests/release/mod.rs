@@ -1,5 +1,7 @@
 //! Releases: their artifacts, upgrades between them, and the formats that later ones must keep.
 
+mod upgrade;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
