@@ -76,12 +76,15 @@ install_rust() {
     curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y -q --no-modify-path --profile minimal -c rustfmt -c clippy
 }
 
-install_python_clients() {
-    local wanted=tests/clients/requirements.txt venv="$target/test-venv"
+# Installs the packages of a requirements file, the second argument, in a Python environment, the first.
+install_python_packages() {
+    local venv="$1" wanted="$2"
     cmp -s "$wanted" "$venv/installed" && return 0
     rm -rf "$venv"
     /usr/bin/python3 -m venv "$venv" && "$venv/bin/pip" install -q -r "$wanted" && cp "$wanted" "$venv/installed"
 }
+
+install_python_clients() { install_python_packages "$target/test-venv" tests/clients/requirements.txt; }
 
 # axe checks the accessibility of web pages.
 install_axe() {
@@ -93,12 +96,12 @@ install_axe() {
         echo "$wanted" >"$folder/installed"
 }
 
-# Installs the npm package NAME@VERSION in test-tools/NAME.
+# Installs the npm packages NAME@VERSION after the first argument in test-tools/FIRST.
 install_npm_tool() {
-    local wanted="$1" folder="$target/test-tools/${1%@*}"
+    local folder="$target/test-tools/$1" wanted="${*:2}"
     command -v npm || install_packages npm || return
     [ "$(cat "$folder/installed" 2>/dev/null)" = "$wanted" ] && return 0
-    mkdir -p "$folder" && npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$folder" "$wanted" &&
+    mkdir -p "$folder" && npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$folder" "${@:2}" &&
         echo "$wanted" >"$folder/installed"
 }
 
@@ -126,6 +129,13 @@ install_main_tools() {
     install_python_clients && install_conda_tool minio minio-server=2025.01.20.14.49.07
 }
 
+install_lint_tools() {
+    install_python_clients && install_conda_tool shellcheck shellcheck=0.11.0 &&
+        install_python_packages "$target/test-tools/lint-python" tests/lint/requirements.txt &&
+        # ESLint 10 does not support the Node.js of Debian 12.
+        install_npm_tool lint-node eslint@9.39.1 @eslint/js@9.39.1 globals@17.16.0 typescript@5.9.3
+}
+
 install_integration_tools() {
     install_packages cadaver diffutils gnupg haproxy iproute2 jq lftp libfaketime libnss-wrapper litmus ncftp \
         openssh-sftp-server gnupg1 libarchive-tools p7zip-full zip \
@@ -137,7 +147,7 @@ install_integration_tools() {
         install_packages libwrap0 && extract_packages vsftpd vsftpd && extract_packages oscrypto python3-oscrypto &&
         install_axe && install_conda_tool garage-2.2 garage=2.2.0 &&
         # A real OpenID provider. Version 9 does not support the Node.js of Debian 12.
-        install_npm_tool oidc-provider@8.8.1
+        install_npm_tool oidc-provider oidc-provider@8.8.1
 }
 
 # No registry has a binary of a supported Garage. The build takes about 17 CPU minutes.
@@ -147,6 +157,20 @@ install_garage() {
     rm -rf "$folder"
     env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_LTO=off cargo install --locked "$wanted" \
         --no-default-features --features bundled-libs,metrics,lmdb,sqlite --root "$folder" && echo "$wanted" >"$folder/installed"
+}
+
+# Builds the previous release from the history, once for all checkouts, and links test-tools/previous-release to its folder.
+install_previous_release() {
+    # Release 0.1.0.
+    local commit=ac7c148084fe702e88a9c98e75385bf3bb870f1b
+    local folder="${XDG_CACHE_HOME:-$HOME/.cache}/argosy/$commit"
+    if [ ! -e "$folder/argosy" ]; then
+        git cat-file -e "$commit" || { echo "error: this needs the whole history; run 'git fetch --unshallow'" && return 1; }
+        rm -rf "$folder/source" && mkdir -p "$folder/source" && git archive "$commit" | tar -xC "$folder/source" &&
+            (cd "$folder/source" && cargo build --quiet --locked --target-dir "$folder/build") &&
+            mv "$folder/build/debug/argosy" "$folder/argosy" && rm -rf "$folder/build" || return
+    fi
+    ln -sfn "$folder" "$target/test-tools/previous-release"
 }
 
 # Copies the libraries that the Java clients of tests/interop need into test-tools/java-clients.
@@ -172,7 +196,7 @@ install_openapi_tools() {
 }
 
 install_full_tools() {
-    install_garage && install_packages python3-jinja2 && install_java_clients && install_conda_tool rclone rclone=1.73.3 &&
+    install_packages python3-jinja2 && install_java_clients && install_conda_tool rclone rclone=1.73.3 &&
         install_packages mariadb-client-core mariadb-server-core && install_server postgresql postgresql &&
         install_server "samba-ad-dc smbd nmbd winbind" samba-ad-dc samba-ad-provision samba-vfs-modules &&
         install_server c-icap c-icap libc-icap-mod-virus-scan &&
@@ -183,7 +207,7 @@ install_full_tools() {
         install_conda_tool vault vault=2.0.1 && install_openapi_tools &&
         install_server "glusterd glustereventsd nfs-server rpcbind" e2fsprogs glusterfs-server kmod nfs-kernel-server user-mode-linux &&
         install_packages adduser buildah crun lintian python3-yaml umoci && extract_packages busybox busybox-static &&
-        install_packages debootstrap dpkg-dev systemd-container && install_npm_tool azurite@3.35.0 &&
+        install_packages debootstrap dpkg-dev systemd-container && install_npm_tool azurite azurite@3.35.0 &&
         tests/runner root tests/deployment/install-tools "$target/test-tools" &&
         install_server containerd containerd containernetworking-plugins rpm runc && install_conda_tool actionlint actionlint=1.7.12 &&
         install_conda_tool kubernetes kubernetes-{client,node,server}=1.34.3 kubernetes-helm=4.2.0 coredns=1.8.4 etcd=3.4.16 &&
