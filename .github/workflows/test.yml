@@ -12,17 +12,11 @@ permissions:
   contents: read
 
 jobs:
+  # The parts of .ci/run.
   test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    container:
-      image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
-      # The system tests create namespaces and mounts.
-      options: --privileged --init --shm-size 2g
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup component add clippy rustfmt
-      - run: .ci/run
+    uses: ./.github/workflows/parts.yml
+    with:
+      parts: '["lints", "main", "integration"]'
 
   macos:
     runs-on: macos-15
@@ -30,7 +24,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95.0 --profile minimal
-      - run: cargo +1.95.0 build --locked
+      - run: rustup default 1.95.0
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo build --locked
       - run: tests/macos/demo target/debug/argosy
 
   dependencies:
