@@ -149,6 +149,7 @@ fn curl_transfers_and_resumes_over_tls() {
 
 /// All nodes listen on `::1`, each on a different port. PASV and PORT cannot express an IPv6 address.
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn curl_transfers_over_ipv6_with_epsv_and_eprt() {
     let shared = shared_cluster();
     let cluster = &*shared;
@@ -200,6 +201,7 @@ fn curl_for_kind(kind: &str, account: &Account, args: &[&str], remote: &str) -> 
 }
 
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn logins_transfers_and_changes_are_journaled() {
     let shared = shared_cluster();
     let cluster = &*shared;

@@ -220,6 +220,7 @@ fn one_person_cannot_get_around_approval() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule in a tenant"]
 fn administrators_of_a_tenant_decide_only_its_requests() {
     let _guard = concurrent_guard();
     let cluster = super::tenants::start();

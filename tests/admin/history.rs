@@ -9,6 +9,7 @@ fn exported_objects(api: &AdminClient) -> Value {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn history_survives_restart_and_supports_rollback() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

@@ -55,6 +55,7 @@ pub fn assert_within_budget(cluster: &Cluster, budget: u64) {
 }
 
 #[test]
+#[ignore = "full: repeats a rule in a tenant"]
 fn tenant_gets_only_its_share_and_can_still_revoke() {
     const BUDGET: u64 = 256 * 1024;
     let _guard = concurrent_guard();
@@ -66,6 +67,7 @@ fn tenant_gets_only_its_share_and_can_still_revoke() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule in a tenant"]
 fn rollback_says_what_the_history_of_a_tenant_has_lost() {
     let _guard = concurrent_guard();
     let cluster = tenants::start();

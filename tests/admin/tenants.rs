@@ -511,6 +511,7 @@ fn objects_cannot_leave_their_tenant() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule in a tenant"]
 fn tenant_administrator_runs_own_transfers_within_the_limits() {
     let _guard = concurrent_guard();
     let cluster = start();
@@ -576,6 +577,7 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule in a tenant"]
 fn new_tenant_and_transfer_inherit_nothing_with_their_names() {
     let _guard = concurrent_guard();
     let cluster = start();

@@ -137,11 +137,13 @@ fn sftp_and_scp_follow_access_matrix() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn ftps_follows_access_matrix() {
     check_matrix_over_ftp(&shared_cluster(), "ftps");
 }
 
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn file_api_and_webdav_follow_access_matrix() {
     let shared = shared_cluster();
     check_matrix_over_http(&shared, "https", "api");

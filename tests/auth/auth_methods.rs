@@ -361,6 +361,7 @@ fn forced_password_change_requires_key_first() {
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn forced_password_change_succeeds_after_key() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);

@@ -174,6 +174,7 @@ fn account_ban_blocks_passwords_but_not_keys() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn concurrent_guesses_exceed_limit_only_by_in_flight() {
     const GUESSERS: usize = 4;
     let cluster = start_cluster();
@@ -262,6 +263,7 @@ fn only_distinct_passwords_cause_ban_and_key_sessions_survive_it() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn manual_ban_closes_sessions_and_expires() {
     let cluster = start_cluster();
     let account = Account::create(&cluster);
@@ -337,6 +339,7 @@ pub fn timestamp_in(from_now: Duration) -> String {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn without_quorum_node_enforces_share_and_allow_list() {
     let cluster = start_cluster();
     let account = Account::create(&cluster);

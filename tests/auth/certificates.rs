@@ -132,6 +132,7 @@ fn enforces_principals_validity_and_options() {
 }
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn supports_all_key_types_for_ca_and_user() {
     let shared = shared_cluster();
     let mut fixture = Fixture::new(&shared, "ca-kinds");
@@ -152,6 +153,7 @@ fn supports_all_key_types_for_ca_and_user() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn revocation_and_expiry_close_sessions_on_all_nodes() {
     let shared = shared_cluster();
     let fixture = Fixture::new(&shared, "ca-live");

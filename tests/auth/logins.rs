@@ -56,6 +56,7 @@ pub fn failed_logins(login: &Login, attempts: u32, names: &[&str]) -> Vec<(f64, 
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn login_delay_grows_per_address() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
@@ -215,6 +216,7 @@ fn closes_idle_session_after_timeout() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn closes_session_that_ignores_keepalives_after_idle_timeout() {
     let shared = shared_cluster();
     let port = SFTP_PORT + 122;

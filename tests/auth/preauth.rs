@@ -165,6 +165,7 @@ fn service_accepts_only_allowed_networks() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn disabled_service_drains_transfers_and_closes_idle() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

@@ -328,6 +328,7 @@ fn service_enforces_session_and_connection_limits() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn service_rate_and_hours_apply_only_to_its_sessions() {
     let shared = shared_cluster();
     let accounts = [(), ()].map(|()| Account::create(&shared));

@@ -109,6 +109,7 @@ fn removing_allowed_network_closes_its_sessions() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn key_and_account_expiry_revoke_access() {
     let shared = shared_cluster();
     let soon = |seconds: u64| {

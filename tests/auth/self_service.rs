@@ -459,6 +459,7 @@ fn new_account_does_not_inherit_sent_files_after_a_large_deletion() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn disabled_expired_or_deleted_account_is_signed_out() {
     let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));

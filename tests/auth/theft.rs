@@ -306,6 +306,7 @@ fn trust_own_authority(cluster: &Cluster, thief: &Administrator<'_>, account: &A
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn nothing_remains_of_a_stolen_token() {
     let _guard = concurrent_guard();
     let cluster = start_node();

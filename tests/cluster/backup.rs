@@ -188,6 +188,7 @@ fn restore_finds_surviving_files_and_remembers_their_backup() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn schedule_retains_own_backups_and_does_not_follow_links() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -23,6 +23,7 @@ fn wait_for_event(cluster: &Cluster, index: usize, name: &str, fields: &Value) -
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn membership_leader_and_quorum_changes_are_journaled() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

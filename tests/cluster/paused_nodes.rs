@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::support::{Cluster, concurrent_guard, eventually, limits};
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn unknown_outcome_is_not_reported_as_failure() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

@@ -196,6 +196,7 @@ fn nothing_is_written_where_a_mount_has_gone_and_its_transfer_moves() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn remote_storage_is_probed_without_writing_and_its_outage_is_not_the_clusters() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -20,6 +20,7 @@ fn onboards_a_partner() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn pages_of_the_wizard_are_accessible() {
     onboard_partner(Console::assert_accessible);
 }

@@ -33,6 +33,7 @@ fn start() -> Cluster {
 }
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn dry_run_marks_every_way_to_widen_access() {
     let _guard = concurrent_guard();
     let cluster = start();
@@ -140,6 +141,7 @@ fn irreversible_step_needs_the_name_and_a_backup_and_has_no_undo() {
 }
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn review_shows_findings() {
     let _guard = concurrent_guard();
     let cluster = start();

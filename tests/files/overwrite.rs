@@ -258,11 +258,13 @@ fn killed_ssh_library_leaves_old_file() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn killed_ftp_client_leaves_old_file() {
     kill_each(&shared_cluster(), FTP_CLIENTS.iter().copied());
 }
 
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn killed_http_client_leaves_old_file() {
     kill_each(&shared_cluster(), HTTP_CLIENTS.iter().copied());
 }
@@ -297,6 +299,7 @@ fn cancel_scp(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn killed_node_leaves_file_that_scp_was_replacing() {
     let _guard = concurrent_guard();
     kill_node_during_scp(&Cluster::start(1));

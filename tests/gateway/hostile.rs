@@ -245,6 +245,7 @@ fn gateway_reaches_only_published_services_and_earns_no_trust() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule through a gateway"]
 fn node_bounds_what_a_gateway_sends() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -178,6 +178,7 @@ fn publish<'a>(cluster: &'a Cluster, kind: &str) -> Service<'a> {
 }
 
 #[test]
+#[ignore = "full: repeats a rule through a gateway"]
 fn restored_cluster_leaves_the_gateways_alone_until_it_is_resumed() {
     let _guard = concurrent_guard();
     let original = Cluster::start(1);
@@ -515,6 +516,7 @@ fn slow_client_holds_little_data() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule through a gateway"]
 fn transfers_leave_through_the_first_gateway_that_works() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -52,6 +52,7 @@ fn reported_addresses_are_limited_and_affect_only_gateways() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule through a gateway"]
 fn idle_connections_through_a_gateway_lock_nobody_out() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -245,6 +245,7 @@ fn users_log_in_with_groups_challenges_and_failover() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn second_factor_is_needed_on_every_protocol() {
     let _guard = concurrent_guard();
     let cluster = start_cluster(1, &[]);
@@ -367,6 +368,7 @@ fn second_factor_is_needed_on_every_protocol() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn challenges_that_are_never_completed_lead_to_a_ban() {
     let _guard = concurrent_guard();
     let cluster = start_cluster(1, &[]);
@@ -436,6 +438,7 @@ fn pushes_wait(duration: Duration) {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn pending_push_blocks_no_other_login() {
     pushes_wait(Duration::ZERO);
 }

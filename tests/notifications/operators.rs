@@ -48,6 +48,7 @@ fn operators_and_contacts_hear_of_a_late_file() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn schedules_run_on_request_and_their_mistakes_only_warn() {
     let _guard = concurrent_guard();
     let mut fixture = start();

@@ -39,6 +39,7 @@ pub(super) fn next_mail(fixture: &mut Fixture) -> String {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn account_is_reminded_once_and_learns_nothing_internal() {
     let _guard = concurrent_guard();
     let mut fixture = start();
@@ -135,6 +136,7 @@ fn client_certificates_and_openpgp_keys_are_reminded_of() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn mail_to_the_sender_has_its_own_name_for_the_file() {
     let _guard = concurrent_guard();
     let mut fixture = start();

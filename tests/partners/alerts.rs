@@ -9,6 +9,7 @@ use crate::support::{address, concurrent_guard, process, repository_root, temp_d
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn broken_route_has_one_alert_that_its_remedy_ends() {
     let _guard = concurrent_guard();
     let folder = temp_dir();

@@ -80,6 +80,7 @@ fn push_needs_a_confirmed_host_key_and_logs_in_with_the_key_on_the_sheet() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn as2_server_needs_a_confirmed_certificate() {
     let _guard = crate::support::concurrent_guard();
     let cluster = crate::support::Cluster::start(1);

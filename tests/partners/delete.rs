@@ -76,6 +76,7 @@ fn files_follow_a_deleted_partner() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn only_recorded_folders_and_default_homes_go_with_their_owner() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

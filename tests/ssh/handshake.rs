@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::support::{Account, Login, process, shared_cluster};
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn garbage_in_handshake_closes_only_that_connection() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

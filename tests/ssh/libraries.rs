@@ -116,6 +116,7 @@ fn default_service_accepts_every_library() {
 }
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn libraries_that_sign_with_sha1_need_legacy_policy() {
     let shared = shared_cluster();
     let account = account_with_key(&shared, "rsa");
@@ -133,6 +134,7 @@ fn libraries_that_sign_with_sha1_need_legacy_policy() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn single_threaded_libraries_survive_unanswered_keepalives() {
     let shared = shared_cluster();
     let service = Service::create(&shared, &json!({"keepalive": "1s"}));

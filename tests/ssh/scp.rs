@@ -136,6 +136,7 @@ fn replaced_file_keeps_mode_unless_scp_preserves() {
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn large_file_replaces_existing_and_round_trips() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
@@ -366,6 +367,7 @@ fn rclone_compares_server_side_hashes() {
 }
 
 #[test]
+#[ignore = "full: slow client test"]
 fn hash_commands_match_coreutils() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

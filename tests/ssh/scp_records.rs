@@ -254,6 +254,7 @@ fn killed_client_publishes_nothing_and_leaves_no_files() {
 }
 
 #[test]
+#[ignore = "full: repeats a rule for another protocol"]
 fn grants_apply_to_scp_and_hash_commands_immediately() {
     let shared = shared_cluster();
     let (mut account, root) = account_without_partial_uploads(&shared, "scp-grants");

@@ -111,6 +111,7 @@ fn can_log_in(login: &Login, options: &[&str]) -> bool {
 }
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn each_policy_accepts_only_its_algorithms() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

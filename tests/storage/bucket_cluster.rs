@@ -132,6 +132,7 @@ fn cluster_coordinates_a_store_and_fails_over_between_endpoints() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn distributed_minio_is_read_but_not_written() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::DistributedMinio).bucket();

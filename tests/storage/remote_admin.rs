@@ -98,6 +98,7 @@ fn storage_test_leads_from_a_new_storage_to_a_working_login() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn nodes_and_storages_share_the_pause_after_a_refused_login() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

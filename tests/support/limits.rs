@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Interval between two checks of a condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The same during a long wait.
+pub const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for a started node to become ready, allowing for a debug build on a loaded machine.
 pub const START: Duration = Duration::from_secs(30);
 /// Time for a node to exit after a stop signal.

@@ -34,6 +34,8 @@ pub use service::Service;
 
 /// Polls `probe` until it returns `Ok`.
 ///
+/// Many probes start a program, so the pause grows with the wait. A waiting test then leaves the processor to the others.
+///
 /// # Panics
 /// Panics with `description` and the last error if `timeout` elapses first.
 #[track_caller]
@@ -45,7 +47,9 @@ pub fn eventually<T>(description: &str, timeout: Duration, mut probe: impl FnMut
             Err(error) if start.elapsed() > timeout => {
                 panic!("timed out after {timeout:?} waiting for: {description}; last error: {error}")
             }
-            Err(_) => std::thread::sleep(limits::POLL_INTERVAL),
+            Err(_) => {
+                std::thread::sleep((start.elapsed() / 10).clamp(limits::POLL_INTERVAL, limits::MAX_POLL_INTERVAL))
+            }
         }
     }
 }

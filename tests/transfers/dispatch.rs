@@ -211,6 +211,7 @@ fn drain_moves_the_transfer_without_repeating_a_file() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn distant_clients_can_check_their_uploads_and_cause_no_duplicate() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);

@@ -88,6 +88,7 @@ fn late_rename_causes_no_second_delivery() {
 }
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn deadline_counts_a_renamed_file_once() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);

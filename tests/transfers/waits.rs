@@ -5,6 +5,7 @@ use crate::support::administrator::{Administrator, words};
 use crate::support::shared_cluster;
 
 #[test]
+#[ignore = "full: waits for a limit of time"]
 fn pauses_of_a_transfer_and_of_a_partner_end_by_themselves() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);

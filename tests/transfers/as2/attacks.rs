@@ -43,6 +43,7 @@ fn exactly_what_was_signed_is_stored() {
 }
 
 #[test]
+#[ignore = "full: a rare case of AS2"]
 fn weak_partner_cannot_share_our_certificate() {
     let cluster = shared_cluster();
     let exchange = Exchange::new(&cluster);
@@ -65,6 +66,7 @@ fn weak_partner_cannot_share_our_certificate() {
 }
 
 #[test]
+#[ignore = "full: a rare case of AS2"]
 fn replay_cannot_redirect_a_receipt() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -82,6 +84,7 @@ fn replay_cannot_redirect_a_receipt() {
 }
 
 #[test]
+#[ignore = "full: starts a cluster for one case"]
 fn failures_ban_a_stranger_but_not_the_partner() {
     let _guard = concurrent_guard();
     let cluster = cluster_without_delays();
@@ -136,6 +139,7 @@ fn change_partner(exchange: &Exchange<'_>, verb: &str) {
 }
 
 #[test]
+#[ignore = "full: a rare case of AS2"]
 fn receipt_for_a_disabled_partner_is_kept_until_it_is_enabled() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -165,6 +169,7 @@ fn receipt_for_a_disabled_partner_is_kept_until_it_is_enabled() {
 }
 
 #[test]
+#[ignore = "full: a rare case of AS2"]
 fn receipt_of_a_disabled_partner_is_accepted_and_nothing_is_sent_again() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);

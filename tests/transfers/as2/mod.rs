@@ -270,6 +270,7 @@ fn plain_http_is_refused_unless_it_is_allowed() {
 }
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn every_combination_is_received() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -296,6 +297,7 @@ fn every_combination_is_received() {
 }
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn every_combination_is_sent() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -371,6 +373,7 @@ fn repeated_message_gets_the_same_receipt_and_makes_no_file() {
 }
 
 #[test]
+#[ignore = "full: tries every combination"]
 fn unacceptable_messages_are_refused() {
     let _guard = concurrent_guard();
     let cluster = cluster_without_delays();
@@ -507,6 +510,7 @@ fn positive_receipt_is_never_followed_by_a_second_request() {
 }
 
 #[test]
+#[ignore = "full: a rare case of AS2"]
 fn receipt_is_accepted_if_encrypted_and_after_a_forged_one() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -573,6 +577,7 @@ fn files_travel_through_a_gateway_and_an_encrypted_bucket() {
 }
 
 #[test]
+#[ignore = "full: a rare case of AS2"]
 fn positive_receipt_has_its_file_after_a_failed_scan_and_a_lost_upload() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
