@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use argosy_chaos::invariants::recovery_time;
 use argosy_chaos::oracle::Outcome;
+use argosy_cluster::sim::SimRng;
 
 use super::cluster::{ACCOUNT, Cluster};
 use super::limits::{PROBE_INTERVAL, RESPONSE_TIMEOUT};
 use super::workload::clients::Protocol;
 use super::workload::files::FileWorkload;
 use super::workload::load::LoadContext;
+
+/// The number of the first probe in the history, above those of all other clients.
+const FIRST_PROBE_PROCESS: u64 = 1_000;
 
 /// Name of a probe and the time until it succeeded, or `None` if it never did.
 pub type RecoveryTime = (String, Option<Duration>);
@@ -44,7 +48,14 @@ pub fn measure_recovery(
             };
             probes.push((format!("{}: writes and reads", node.name), {
                 let name = &node.name;
-                scope.spawn(move || probe(&mut || has_served(load, name, fault_end)))
+                let process = FIRST_PROBE_PROCESS + index as u64;
+                let mut rng = SimRng::new(process);
+                scope.spawn(move || {
+                    probe(&mut || {
+                        load.write_and_read(process, index, &mut rng);
+                        has_served(load, name, fault_end)
+                    })
+                })
             }));
 
             probes.push((format!("{}: admin API", node.name), {

@@ -105,6 +105,9 @@ impl FaultLoop<'_> {
             result.violations.extend(violations);
         }
 
+        // The clients share the processors with the nodes, and would starve one that is starting.
+        let has_starting_node = !record.downtimes.is_empty() && !self.options.nemesis.pauses_nodes();
+        self.load.yields_to_start.store(has_starting_node, Ordering::Relaxed);
         result.recovery_times = recovery::measure_recovery(self.cluster, self.load, self.files, record.to);
         result.records.push(record);
         check_link_hits(&result.records)

@@ -244,7 +244,7 @@ impl FileWorkload {
         let download_path = self.folder.join(format!("down-{process}"));
 
         for count in 1_u64.. {
-            if load.is_stopped() {
+            if !load.needs_clients() {
                 return;
             }
 
@@ -305,7 +305,7 @@ impl FileWorkload {
     /// Logs in to each node in turn until the load stops.
     pub fn run_logins(&self, load: &LoadContext) {
         for attempt in 0.. {
-            if load.is_stopped() {
+            if !load.needs_clients() {
                 return;
             }
             let node = attempt % self.clients.node_count();
@@ -319,12 +319,12 @@ impl FileWorkload {
         }
     }
 
-    /// Reads recently uploaded files directly from the storage until the load stops, and records any that are
+    /// Reads recently uploaded files directly from the storage while the clients run, and records any that are
     /// incomplete.
     pub fn watch_storage(&self, load: &LoadContext, cluster: &Cluster) {
         // Reading from a bucket takes much more CPU time.
         let interval = Duration::from_millis(if cluster.bucket.is_some() { 1_000 } else { 100 });
-        while !load.is_stopped() {
+        while load.needs_clients() {
             let names = self.results().newest.clone();
             for name in &names {
                 // A missing file is not a partial file.

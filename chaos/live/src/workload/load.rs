@@ -27,6 +27,8 @@ pub struct LoadContext {
     pub started: Instant,
     /// Set to stop the load.
     pub stop: Arc<AtomicBool>,
+    /// Set while a node starts after the last fault. The clients then finish, and the monitors continue.
+    pub yields_to_start: Arc<AtomicBool>,
     /// Admin API client for each node.
     pub apis: Arc<Vec<AdminClient>>,
     /// Time that a client waits for one response.
@@ -74,10 +76,16 @@ impl LoadContext {
             history: History::default(),
             started: Instant::now(),
             stop: Arc::default(),
+            yields_to_start: Arc::default(),
             apis: Arc::new(apis),
             timeout: RESPONSE_TIMEOUT,
             registers: RegisterPool::new(OPERATIONS_PER_KEY),
         }
+    }
+
+    /// Returns `true` if the clients should start further requests.
+    pub fn needs_clients(&self) -> bool {
+        !self.is_stopped() && !self.yields_to_start.load(Ordering::Relaxed)
     }
 
     /// Returns `true` if the load should stop.
@@ -97,7 +105,7 @@ impl LoadContext {
     /// Runs one admin API client until the load stops.
     pub fn run_admin_client(&self, process: u64, seed: u64) {
         let mut rng = SimRng::new(seed ^ (process << 32));
-        while !self.is_stopped() {
+        while self.needs_clients() {
             let selected = self.registers.pick(&mut rng);
             let action = match rng.below(12) {
                 0..4 => Some(Action::Read),
@@ -124,6 +132,13 @@ impl LoadContext {
 
             std::thread::sleep(Duration::from_millis(10 + rng.below(60)));
         }
+    }
+
+    /// Sends one write and one read to `node`.
+    pub fn write_and_read(&self, process: u64, node: usize, rng: &mut SimRng) {
+        self.write_marker(process, node, rng);
+        let key = register_name(self.registers.pick(rng).register);
+        self.execute(process, node, &key, Action::Read, rng);
     }
 
     /// Writes a marker, an object that is never written again.
