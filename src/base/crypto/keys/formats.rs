@@ -198,7 +198,7 @@ fn unsupported_option(name: &str) -> SshKeyError {
 
 /// Converts a SubjectPublicKeyInfo (RFC 5280, section 4.1) to the SSH encoding.
 fn from_spki(bytes: &[u8]) -> Option<Vec<u8>> {
-    let spki = SubjectPublicKeyInfoRef::from_der(bytes).ok()?;
+    let (spki, _) = SubjectPublicKeyInfoRef::from_der_partial(bytes).ok()?;
     let key = spki.subject_public_key.as_bytes()?;
     match spki.algorithm.oid {
         RSA => from_pkcs1(key),
@@ -220,7 +220,8 @@ fn from_spki(bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// Converts an RSAPublicKey (RFC 8017, appendix A.1.1) to the SSH encoding, whose `mpint` has the bytes of an INTEGER.
 fn from_pkcs1(bytes: &[u8]) -> Option<Vec<u8>> {
-    let [modulus, exponent] = Vec::<IntRef<'_>>::from_der(bytes).ok()?.try_into().ok()?;
+    let (integers, _) = Vec::<IntRef<'_>>::from_der_partial(bytes).ok()?;
+    let [modulus, exponent] = integers.try_into().ok()?;
     ssh_strings(&[b"ssh-rsa", exponent.as_bytes(), modulus.as_bytes()])
 }
 
@@ -250,7 +251,11 @@ mod tests {
     fn accepts_layouts_and_harmless_options() {
         let key = format!("ssh-ed25519 {DATA}");
         let continued = rfc4716("Subject: x\ncomment: \"a: long \\\r\nname\"\nx-other: y\\\nz\n");
+        let spki_header = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
+        let spki_with_newline = STANDARD.encode([spki_header, &STANDARD.decode(DATA).unwrap()[19..], b"\n"].concat());
+        let pem = format!("-----BEGIN PUBLIC KEY-----\n{spki_with_newline}\n-----END PUBLIC KEY-----");
         for (text, comment) in [
+            (pem, ""),
             (format!("\u{feff}{key} laptop\r\n"), "laptop"),
             (format!("# old key\n\nssh-ed25519\t{DATA}  two words"), "two words"),
             (format!("restrict,No-X11-Forwarding {key}"), ""),
