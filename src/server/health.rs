@@ -170,6 +170,7 @@ impl Components {
         argosy_encryption::report_metrics(samples, &view);
         argosy_node::jobs::report_metrics(samples, &view);
         argosy_vfs::quota::background::report_metrics(samples, &view, &self.vfs);
+        argosy_vfs::Vfs::report_records(samples, &view);
         argosy_vfs::removal::report_metrics(samples, &view);
 
         self.clocks.report_metrics(samples);

@@ -96,7 +96,7 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
         let markers = argosy_encryption::write_key_markers(cx.node, cx.vfs, cx.probes);
         tokio::join!(cx.keyring.run(), markers);
     });
-    workers.spawn("intent-cleanup", |cx| cx.vfs.clean_up_intents());
+    workers.spawn("file-records", |cx| cx.vfs.follow_records(cx.node));
     workers.spawn("storage-probe", |cx| cx.probes.run(cx.node, cx.vfs));
     workers.spawn("object-store-memory", |cx| {
         object_stores::follow_memory_limit(cx.node, cx.object_store_memory)

@@ -113,6 +113,8 @@ pub struct Published {
     /// The hash of as much of the content as was written in order, if the policy asks for hashes. The VFS reads the
     /// rest back.
     pub hash: Option<PrefixHash>,
+    /// The name that the content has in the folder instead of its own. See [`WritableFile::store_as`].
+    pub content_name: Option<Bytes>,
 }
 
 /// A file that is open for reading, or also for [writing](WritableFile). Calls may run concurrently, and none blocks the
@@ -226,6 +228,12 @@ pub trait WritableFile: File {
     async fn set_properties(&self, _value: Bytes) -> Result<(), StorageError> {
         Ok(())
     }
+
+    /// Asks the commit to give a new file this [content name](crate::names::ContentName) in its folder instead of its own.
+    ///
+    /// That is not done if something else has the file's name by then, or if another handle still writes in place. A
+    /// large upload can keep the name that it had when it began. [`Published::content_name`] has the outcome.
+    async fn store_as(&self, _content_name: Option<Bytes>) {}
 
     /// Ends all changes to an upload, through any handle, and makes all of it readable through this one. The commit then
     /// publishes exactly that content.

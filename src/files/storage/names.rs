@@ -1,7 +1,8 @@
 //! Names and relative paths on a storage.
 
+use argosy_model::catalog::ObjectId;
 use argosy_model::catalog::tables::removals::REMOVED_FOLDER;
-use argosy_model::path::fold_case;
+use argosy_model::path::{MAX_COMPONENT_BYTES, fold_case};
 use argosy_util::crypto::random;
 
 use crate::StorageError;
@@ -49,6 +50,48 @@ pub fn is_reserved(component: &[u8]) -> bool {
         || is_same_name(component, ARCHIVE_FOLDER.as_bytes())
         || is_same_name(component, REMOVED_FOLDER.as_bytes())
         || is_same_name(component, KEYS_FOLDER.as_bytes())
+        || component.starts_with(b".") && ContentName::parse(&fold_case(component)).is_some()
+}
+
+/// The name of content that is stored under its ID: `.argosy-file-ID.SENDER.NAME`.
+///
+/// It says whose file it is and what it was called, so that the file outlasts its record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ContentName<'a> {
+    /// 20 hexadecimal digits.
+    pub id: &'a str,
+    /// The account that has uploaded it.
+    pub sender: ObjectId,
+    /// The name under which it was uploaded, or the end of a long one.
+    pub name: &'a [u8],
+}
+
+impl<'a> ContentName<'a> {
+    const PREFIX: &'static str = ".argosy-file-";
+    const ID_DIGITS: usize = 20;
+
+    /// Returns `None` for any other name.
+    pub fn parse(component: &'a [u8]) -> Option<Self> {
+        let rest = component.strip_prefix(Self::PREFIX.as_bytes())?;
+        let mut parts = rest.splitn(3, |byte| *byte == b'.');
+
+        let id = str::from_utf8(parts.next()?).ok()?;
+        let sender = ObjectId::parse(str::from_utf8(parts.next()?).ok()?)?;
+        let name = parts.next()?;
+
+        let is_id = id.len() == Self::ID_DIGITS && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+        is_id.then_some(Self { id, sender, name })
+    }
+
+    /// Returns the path component.
+    pub fn to_bytes(self) -> Vec<u8> {
+        let start = format!("{}{}.{}.", Self::PREFIX, self.id, self.sender);
+        let excess = (start.len() + self.name.len()).saturating_sub(MAX_COMPONENT_BYTES);
+
+        let is_within_character = |byte: &&u8| excess > 0 && **byte & 0xc0 == 0x80;
+        let name = self.name[excess..].iter().skip_while(is_within_character);
+        start.bytes().chain(name.copied()).collect()
+    }
 }
 
 /// Compares like file systems that ignore case and trailing dots and spaces.
@@ -83,4 +126,32 @@ pub fn random_bits() -> Result<u32, StorageError> {
     let bytes =
         random::<4>().map_err(|_| StorageError::Io("failed to generate a random name for the upload".into()))?;
     Ok(u32::from_ne_bytes(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn content_name_keeps_the_sender_and_the_end_of_the_name() {
+        let long = format!("{}.csv", "é".repeat(125));
+
+        for name in ["a", "orders.2027.csv", ".hidden", &long] {
+            let content = ContentName {
+                id: "0123456789abcdef0123",
+                sender: ObjectId::parse("12-00000000000000ff").unwrap(),
+                name: name.as_bytes(),
+            };
+            let component = content.to_bytes();
+            assert!(component.len() <= MAX_COMPONENT_BYTES);
+            assert!(is_reserved(&component) && is_reserved(&component.to_ascii_uppercase()));
+
+            let parsed = ContentName::parse(&component).unwrap();
+            assert_eq!((parsed.id, parsed.sender), (content.id, content.sender));
+            let kept = str::from_utf8(parsed.name).unwrap();
+            assert!(kept == name || name == long && long.ends_with(kept) && kept.len() > 190);
+        }
+
+        assert!(!is_reserved(b".argosy-file-list.txt"));
+    }
 }

@@ -308,7 +308,7 @@ impl Caller {
     }
 
     /// Authorizes creating a resumable upload, given whether a published file `exists` at its target.
-    pub(crate) fn authorize_new_resumable(
+    pub fn authorize_new_resumable(
         &self,
         location: &Location,
         new: &NewUpload,

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use argosy_events::tracking::Tracking;
 use argosy_model::access::{Access, Decision, may_move_folder};
 use argosy_model::catalog::{Mount, Operation, Storage, View};
 use argosy_model::identity::{ExternalIdentity, effective_account};
@@ -34,13 +35,13 @@ pub(super) struct OpContext {
     pub(super) edit_permission: Option<Operation>,
     /// The account's own uploads, on which `write` replaces other permissions.
     pub(super) allowances: Vec<Arc<Allowance>>,
-    /// The names at which the account's other operations must not interfere.
-    pub(super) intents: Vec<Arc<crate::upload::contention::IntentGuard>>,
+    /// The identity that the commit of an open file gives it, for its record.
+    pub(super) closing_tracking: Option<Arc<Mutex<Option<Tracking>>>>,
     /// Whether the client never comes back to a file that has arrived.
     pub(super) hands_over_at_once: bool,
     pub(super) partial_view: PartialView,
     /// The file that the events are about.
-    pub(super) tracking: Option<argosy_events::tracking::Tracking>,
+    pub(super) tracking: Option<Tracking>,
     /// Protocol name recorded in events, together with `peer`.
     pub(super) protocol: &'static str,
     pub(super) peer: SocketAddr,
@@ -149,7 +150,7 @@ impl OpContext {
             denies_overwrite: false,
             edit_permission: None,
             allowances: Vec::new(),
-            intents: Vec::new(),
+            closing_tracking: None,
             hands_over_at_once: false,
             partial_view: PartialView::Hidden,
             tracking: None,
@@ -182,12 +183,16 @@ impl OpContext {
 
     /// Returns the backend of the path's storage and the request to send to it.
     pub(super) fn request(&self, mounted: MountedPath) -> (Arc<dyn Backend>, Request) {
+        let context = Arc::new(self.clone());
         let caller = Caller {
             owner: self.staging_area(&mounted),
             client: self.client_id(),
-            policy: Arc::new(self.clone()),
+            policy: context.clone(),
         };
-        (self.inner.backend(&mounted.storage), Request { mounted, caller })
+
+        let stored = self.inner.backend(&mounted.storage);
+        let backend = self.inner.with_records(stored, &mounted, Some(context));
+        (backend, Request { mounted, caller })
     }
 
     /// Sets whether this context and its clones cache `Access`. A long-lived handle does not, because that would keep an

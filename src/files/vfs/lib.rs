@@ -8,6 +8,7 @@
 //!   symbolic link, the resolved path is authorized too.
 //! - A new or truncated file is staged and published on commit. An interrupted one is a *partial upload*, which the
 //!   account can see, remove, or resume by opening it for writing without truncation.
+//! - An upload to a folder that a transfer empties is stored under its ID, and has its name through a replicated record.
 //! - `write` is enough to finish, verify or withdraw an upload of the account's own, until it has been handed over.
 //! - An existing file that cannot be changed in place is edited in a copy, which a sync or the commit publishes.
 //! - The VFS makes no system calls. Each operation is one call to the [backend](argosy_storage::Backend) of a storage,
@@ -27,6 +28,7 @@ mod partner_folders;
 mod permissions;
 mod properties;
 pub mod quota;
+mod record;
 pub mod removal;
 pub mod storages;
 mod system;
@@ -42,7 +44,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use argosy_cluster::NodeId;
 use argosy_events::{ArrivalRoute, FileVerb, Journal};
 use argosy_model::catalog::{AgeSource, ObjectId, Operation, View, ViewSource};
 use argosy_model::clock::Clock;
@@ -75,6 +76,9 @@ pub use listing::ls_format::{full_time_line, long_line, owner_name, push_name};
 use parking_lot::Mutex;
 pub use permissions::Permissions;
 pub use quota::{QuotaAccounting, QuotaHold, QuotaStatus};
+pub use record::Departure;
+pub use record::handover::{ArrivalHook, FileArrival, Handover};
+use record::table::Records;
 use storages::backends::Backends;
 pub use storages::backends::{ObjectContextSource, RemoteBackendFactory};
 use storages::health::{Health, HealthMonitor};
@@ -83,8 +87,6 @@ pub use system::administrator::{AdminFiles, FileUpload};
 pub use system::endpoint::Endpoint;
 use tokio::sync::Semaphore;
 use upload::allowance::Purpose;
-use upload::contention::LocalIntents;
-pub use upload::handover::{ArrivalHook, Departure, FileArrival, Handover};
 pub use upload::open::OPEN_UPLOADS;
 use upload::partial::{Overlap, PartialView};
 pub use upload::resumable::ResumableUpload;
@@ -116,7 +118,7 @@ pub struct VfsHooks {
     pub scanner: Option<Arc<dyn Scanner>>,
     /// Called for each `file-arrived` on this node, and for each file that a transfer publishes from it.
     pub arrival_hook: Option<ArrivalHook>,
-    /// Commits intents, and asks the other nodes about their recent uploads.
+    /// Replicates the records of uploads. Without it, every upload is published at its close.
     pub node: Option<argosy_node::NodeHandle>,
     /// Knows the tracking IDs of files. Without it, events have none.
     pub tracker: Option<Arc<dyn argosy_events::tracking::Tracker>>,
@@ -149,8 +151,7 @@ struct Inner {
     background_hashes: Arc<Semaphore>,
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
-    recent_uploads: upload::handover::RecentUploads,
-    intents: Arc<LocalIntents>,
+    records: Records,
     open_uploads: Arc<upload::open::OpenUploads>,
     /// The accounts of partners whose folders this node has found.
     checked_accounts: Mutex<BTreeSet<ObjectId>>,
@@ -205,7 +206,7 @@ impl Vfs {
             }),
         };
 
-        let intents = LocalIntents::new(NodeId(node), instance_id, hooks.node.clone());
+        let records = Records::new(hooks.node.clone());
 
         Self {
             inner: Arc::new(Inner {
@@ -224,8 +225,7 @@ impl Vfs {
                 rate_limiter: Arc::default(),
                 background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
-                recent_uploads: Default::default(),
-                intents: Arc::new(intents),
+                records,
                 open_uploads: Arc::default(),
                 checked_accounts: Mutex::default(),
                 scan_turns: Mutex::default(),
@@ -393,12 +393,8 @@ impl Vfs {
         options: &OpenOptions,
         denied: VfsError,
     ) -> Result<OpenFile, VfsError> {
-        let allowance = context.allow(Purpose::Change, path).await?.ok_or(denied)?;
-        context.remember_upload(&allowance.location, allowance.upload.clone());
-        context.note_use(&allowance.location);
-
-        // An open file holds its name only while it is being published.
-        context.intents.clear();
+        let allowance = context.allow(Purpose::Change, path).await.ok_or(denied)?;
+        context.note_use(&allowance.location).await;
         Self::open_file(context, path, options).await
     }
 
@@ -428,6 +424,10 @@ impl Vfs {
 
     async fn open_file(context: &OpContext, path: &VirtualPath, options: &OpenOptions) -> Result<OpenFile, VfsError> {
         context.admit().await?;
+        let mut context = context.clone();
+        context.closing_tracking = options.write.then(Arc::default);
+        let context = &context;
+
         let (backend, request) = context.request_open(options.operation(), path)?;
         options.validate()?;
         if options.write && context.leads_to_mount(path)? {
@@ -652,7 +652,7 @@ impl Vfs {
             return backend.remove_upload(&request).await.map(|()| None);
         }
 
-        let allowance = context.allow(Purpose::Change, path).await?.ok_or(denied)?;
+        let allowance = context.allow(Purpose::Change, path).await.ok_or(denied)?;
         Self::remove_file(&context, path, allowance.version()).await
     }
 
@@ -664,7 +664,7 @@ impl Vfs {
 
         let path = &allowance.location.mounted.path;
         let context = context.for_new_operation().without_client().about(path).await;
-        if let Ok(_changing) = context.recheck_allowance().await
+        if context.recheck_allowance().await.is_ok()
             && let Ok(size) = Self::remove_file(&context, path, allowance.version()).await
         {
             let mut event = context.describe(FileVerb::Deleted, path, None, None);
@@ -778,9 +778,7 @@ impl Vfs {
                 .change(async move {
                     let placed = context.find_placement(context.storage_location(&from)).await;
 
-                    // This holds the names until the other nodes can learn that the file has a new one.
-                    let mut renaming = context.clone();
-                    let result = Self::rename_with_allowances(&mut renaming, &from, &to, overwrite).await;
+                    let result = Self::rename_with_allowances(&mut context.clone(), &from, &to, overwrite).await;
                     context
                         .record_new_name((FileVerb::Renamed, ArrivalRoute::Rename), (&from, &to), placed, result)
                         .await
@@ -813,20 +811,18 @@ impl Vfs {
         overwrite: bool,
     ) -> Result<NewName, VfsError> {
         if context.authorize(Operation::Rename, from).is_err() {
-            context.allow(Purpose::Change, from).boxed().await?;
+            context.allow(Purpose::Change, from).boxed().await;
         } else if context.is_withdrawal(from, to).boxed().await? {
-            context.allow(Purpose::Change, from).boxed().await?;
+            context.allow(Purpose::Change, from).boxed().await;
             context.authorize(Operation::Delete, from)?;
         }
 
-        context.declare_rename(from, to).boxed().await?;
-
         let result = Self::rename_entry(context, from, to, overwrite).await;
         if matches!(result, Err(VfsError::Denied(Operation::Overwrite)))
-            && let Some(replaced) = context.allow(Purpose::Change, to).boxed().await?
+            && let Some(replaced) = context.allow(Purpose::Change, to).boxed().await
         {
             // In a bucket, a file that has been handed over could pass for the one that it replaces.
-            if !replaced.is_placeholder() && !context.may_remove(from).boxed().await? {
+            if !replaced.is_placeholder() && !context.may_remove(from).boxed().await {
                 return result;
             }
 

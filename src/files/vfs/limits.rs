@@ -46,24 +46,10 @@ pub const RATE_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum number of rate limit buckets before unused ones are pruned.
 pub const MIN_BUCKETS_BEFORE_PRUNE: usize = 64;
 
-/// How long a node remembers an upload, so that its account may hash the file and set its times and mode.
-pub const RECENT_UPLOAD_TTL: Duration = Duration::from_secs(300);
-/// Number of uploads per account and per connection that a node remembers.
-pub const MAX_RECENT_UPLOADS: usize = 8192;
+/// How long after its last use a sender can hash its upload and set its times.
+pub const OWN_UPLOAD_TIME: Duration = Duration::from_secs(300);
 /// How long after its arrival the sender of a file can keep a transfer waiting by using it.
 pub const MAX_HANDOVER_DELAY: Duration = Duration::from_secs(3600);
-/// Timeout for asking the other nodes about an upload.
-pub const RECENT_UPLOAD_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for asking them again, if a change or rename would fail without the answers that are missing.
-pub const INTENT_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the commit of an intent is repeated, which covers an election.
-pub const INTENT_COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Interval at which a node looks for intents that nobody else would end.
-pub const INTENT_CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
-/// How long an intent outlasts the restart or removal of its node, for a request that was already on its way to the storage.
-pub const ABANDONED_INTENT_DELAY: Duration = Duration::from_secs(300);
-/// How long the end of an intent is remembered. An upload that is older cannot be changed with `write` alone.
-pub const ENDED_INTENT_TTL: Duration = MAX_HANDOVER_DELAY.saturating_add(RECENT_UPLOAD_TTL);
 /// Maximum number of one account's files in a quarantine.
 pub const MAX_QUARANTINED_FILES: usize = 100;
 /// How long a login waits for the storage of its start folder.

@@ -282,6 +282,7 @@ impl Sink {
         }
         self.is_removable = false;
         Ok(Committed::Published(Box::new(Published {
+            content_name: None,
             location: self.location.clone(),
             attributes: attributes(&stored),
             replaced_size: self.existing.map(|replaced| replaced.size.unwrap_or(0)),

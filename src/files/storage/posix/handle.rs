@@ -227,6 +227,14 @@ impl WritableFile for PosixHandle {
         .await
     }
 
+    async fn store_as(&self, content_name: Option<Bytes>) {
+        if let Ok(file) = self.file()
+            && let Some(staged) = &file.staged
+        {
+            *staged.content_name.lock() = content_name;
+        }
+    }
+
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
         self.run(PosixFile::seal).await
     }

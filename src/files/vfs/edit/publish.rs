@@ -83,7 +83,7 @@ impl Draft {
             }
         }
 
-        let _changing = self.context.recheck_allowance().boxed().await?;
+        self.context.recheck_allowance().boxed().await?;
 
         let mut exists = self.refresh().await?;
         let mut failures_without_change = 0;

@@ -11,8 +11,6 @@ use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_storage::{Location, NewName, PrefixHash};
 
-use futures_util::FutureExt;
-
 use crate::context::OpContext;
 use crate::{FileType, Vfs, VfsError};
 
@@ -43,10 +41,10 @@ impl OpContext {
         self.inner.journal.record_for(account, event);
 
         if let Some(location) = removal {
-            self.note_removal(location);
+            self.note_removal(&location);
         }
         if let Some((location, size)) = arrival {
-            self.note_arrival(location, size, is_renamed);
+            self.note_arrival(&location, size, is_renamed);
         }
     }
 }
@@ -161,13 +159,8 @@ impl OpContext {
     ) -> Result<(), VfsError> {
         let attributes = result.as_ref().ok().and_then(|new_name| new_name.attributes.as_ref());
 
-        // The tracker can lag behind a client that has uploaded the file through another node.
-        let own_tracking = match &result {
-            Ok(renamed) if verb == FileVerb::Renamed => {
-                self.follow_rename(from, renamed, placed.as_ref()).boxed().await
-            }
-            _ => None,
-        };
+        let renamed = result.as_ref().ok().zip(attributes);
+        let own_tracking = renamed.and_then(|(renamed, file)| self.recorded_tracking(&renamed.location, file));
 
         let mut context = self.clone();
         let file = attributes.filter(|file| file.file_type == FileType::File);

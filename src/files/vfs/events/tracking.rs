@@ -10,7 +10,8 @@ use argosy_storage::{Location, OpenResult, Policy};
 
 use crate::context::OpContext;
 use crate::limits::{MAX_MOVED_FILES, MAX_MOVED_FILES_WAIT};
-use crate::{Attributes, Vfs, VfsError};
+use crate::record::placement_of;
+use crate::{Attributes, FileVersion, Vfs, VfsError};
 
 /// Returns the transfers that select a file of a size that appears at a location at a time.
 pub type PendingTransfers = fn(&View, &StoragePath, u64, UnixMillis) -> Vec<PendingTransfer>;
@@ -49,9 +50,31 @@ impl OpContext {
         Some(StoragePath::new(&mounted.storage.name, &mounted.storage_path(path)?))
     }
 
+    /// Sets the identity that the commit of an open file gives it.
+    pub(crate) fn set_closing_tracking(&self, tracking: Option<Tracking>) {
+        if let Some(closing) = &self.closing_tracking {
+            *closing.lock() = tracking;
+        }
+    }
+
+    /// Returns the identity for the file that is being committed, at most once.
+    pub(crate) fn take_closing_tracking(&self) -> Option<Tracking> {
+        self.closing_tracking.as_ref()?.lock().take()
+    }
+
     /// Returns the tracked file at `location`.
     pub(crate) async fn find_placement(&self, location: Option<StoragePath>) -> Option<Placement> {
-        self.inner.hooks.tracker.as_ref()?.find(&location?).await
+        let location = location?;
+        match self.inner.records.unpublished_at(&location) {
+            Some(known) if known.record.tracking_id.is_some() => placement_of(&known.record),
+            _ => self.inner.hooks.tracker.as_ref()?.find(&location).await,
+        }
+    }
+
+    /// Returns the identity of `file`, which is at `location`, if it has a record.
+    pub(crate) fn recorded_tracking(&self, location: &Location, file: &Attributes) -> Option<Tracking> {
+        let known = self.inner.record_of(location, FileVersion::of(file))?;
+        Some(placement_of(&known.record)?.tracking)
     }
 
     /// Returns a context whose events are about the file at `path`.
@@ -67,8 +90,10 @@ impl OpContext {
     pub(crate) async fn about_opened(&self, opened: &OpenResult) -> Self {
         let mut context = self.clone();
         if let Some(attributes) = &opened.attributes {
-            let placed = self.find_placement(stored_at(&opened.location)).await;
-            context.tracking = identify(placed, attributes);
+            context.tracking = match self.recorded_tracking(&opened.location, attributes) {
+                None => identify(self.find_placement(stored_at(&opened.location)).await, attributes),
+                recorded => recorded,
+            };
         }
         context
     }

@@ -12,8 +12,7 @@ use futures_util::FutureExt;
 use super::{FileKind, OpenFileInner};
 use crate::context::OpContext;
 use crate::task::start;
-use crate::upload::handover::RecentUpload;
-use crate::{Attributes, FileVersion, Vfs, VfsError};
+use crate::{Attributes, Vfs, VfsError};
 
 /// What must be known about a file before its backend closes it.
 struct Closing {
@@ -89,6 +88,11 @@ impl OpenFileInner {
             .or(self.io_state.assigned.get())
             .cloned()
             .or_else(|| upload.new_tracking());
+        // A copy has the identity of its original, which also names that one's content.
+        if self.io_state.original.get().is_none() {
+            self.context.set_closing_tracking(upload.tracking.clone());
+        }
+
         let result = self.publish(&upload).await;
         if result.is_err() {
             self.trim_partials().await;
@@ -99,25 +103,20 @@ impl OpenFileInner {
             inner
                 .health
                 .record_upload_success(&self.mounted().storage.name, &inner.journal);
-            let own = RecentUpload::new(&published.attributes, upload.tracking.clone(), inner.clock.now());
-            self.context.remember_upload(&published.location, own);
+            if published.content_name.is_none() {
+                let remember = upload.remember_upload(&published.location, &published.attributes, true);
+                remember.boxed().await;
+            }
             closing = Closing {
                 location: published.location.clone(),
                 is_whole_file: true,
             };
         }
 
-        // An edit leaves the content the account's own only if it was before.
         if let Ok(Committed::InPlace(Some(edited))) = &result
             && self.bytes_transferred().1 > 0
-            && self
-                .context
-                .allowances
-                .iter()
-                .any(|allowance| allowance.version() == Some(FileVersion::of(edited)))
         {
-            let own = RecentUpload::new(edited, upload.tracking.clone(), self.context.inner.clock.now());
-            self.context.remember_upload(&closing.location, own);
+            upload.remember_edit(&closing.location, edited).boxed().await;
         }
 
         let is_upload = self.is_upload(&closing, result.as_ref().err());
@@ -147,13 +146,10 @@ impl OpenFileInner {
             upload.scan(self.writer()?).await?;
             upload.recheck_allowance().boxed().await
         };
-        let _changing = match check.await {
-            Ok(changing) => changing,
-            Err(error) => {
-                self.settle_in_place(self.file.state(), None);
-                return Err(self.refuse(error, self.keeps_partial()).await);
-            }
-        };
+        if let Err(error) = check.await {
+            self.settle_in_place(self.file.state(), None);
+            return Err(self.refuse(error, self.keeps_partial()).await);
+        }
 
         match self.kind {
             FileKind::Edit => self.writer()?.commit().await,

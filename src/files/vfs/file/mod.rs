@@ -302,7 +302,9 @@ impl OpenFileInner {
             && now - self.last_use.load(Ordering::Relaxed) >= USE_INTERVAL_MILLIS
         {
             self.last_use.store(now, Ordering::Relaxed);
-            self.context.note_use(&self.location());
+            let context = self.context.clone();
+            let location = self.location();
+            tokio::spawn(async move { context.note_use(&location).await });
         }
     }
 

@@ -5,7 +5,6 @@
 
 use argosy_model::catalog::{ARCHIVE_DAYS, StoragePath, Tenant};
 use argosy_model::clock::UnixMillis;
-use argosy_model::ids::Name;
 use argosy_model::path::{PathError, VirtualPath};
 use argosy_storage::names::ARCHIVE_FOLDER;
 use argosy_util::error::Explain;
@@ -19,12 +18,12 @@ const JOB: &str = "archive/expiry";
 const LISTING_BATCH: usize = 1000;
 
 /// Returns the folder below `base` for the files that `transfer` archives at the time `now`.
-pub fn folder(base: &VirtualPath, transfer: &Name, now: UnixMillis) -> Result<VirtualPath, PathError> {
+pub fn folder(base: &VirtualPath, transfer: &str, now: UnixMillis) -> Result<VirtualPath, PathError> {
     let time = now.to_rfc3339();
     let day = time.split('T').next().unwrap_or_default();
     base.join(ARCHIVE_FOLDER.as_bytes())?
         .join(day.as_bytes())?
-        .join(transfer.as_str().as_bytes())
+        .join(transfer.as_bytes())
 }
 
 /// Returns whether `name` is that of a day whose last file has been archived for long enough.

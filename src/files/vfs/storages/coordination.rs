@@ -14,7 +14,7 @@ use argosy_storage::object::{ClaimError, ClusterLink, Coordinator, Notice};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 
-use crate::commit_queue::CommitQueue;
+use crate::commit_queue::{CommitOutcome, CommitQueue};
 
 const ROUTE: PeerRoute<Notice, bool> = PeerRoute::new("object-store-notice");
 /// A member that does not respond to a notice within this time counts as down.
@@ -87,12 +87,12 @@ impl ClusterLink for Link {
 
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
         let queue = self.0.clone();
-        let committed = queue.commit(OperationalOp::Claim(operation));
+        let committed = queue.commit(vec![OperationalOp::Claim(operation)]);
 
-        let to_result = move |is_committed| match is_committed {
-            true => Ok(()),
-            false if queue.has_quorum() => Err(ClaimError::NotCommitted),
-            false => Err(ClaimError::NoQuorum),
+        let to_result = move |outcome| match outcome {
+            CommitOutcome::Applied => Ok(()),
+            _ if queue.has_quorum() => Err(ClaimError::NotCommitted),
+            _ => Err(ClaimError::NoQuorum),
         };
         committed.map(to_result).boxed()
     }

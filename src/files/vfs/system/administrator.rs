@@ -24,8 +24,7 @@ use crate::storages::encryption::check_plain_upload;
 use crate::tree::changed_error;
 use crate::upload::scan::sealed_content;
 use crate::{
-    Attributes, ByteStream, Endpoint, FileArrival, FileType, FileVersion, Handover, Inner, Move, OpenOptions, Vfs,
-    VfsError,
+    Attributes, ByteStream, Endpoint, FileType, FileVersion, Handover, Inner, Move, OpenOptions, Vfs, VfsError,
 };
 
 /// The access of administrators to the files of every storage. Clones are cheap.
@@ -115,7 +114,9 @@ impl AdminFiles {
         }
 
         file.size = Some(found.size);
-        if let Some(tracker) = &self.0.hooks.tracker {
+        if let Some(placed) = endpoint.placement(&location.path, FileVersion::of(&found)) {
+            file.tracking = Some(placed.tracking);
+        } else if let Some(tracker) = &self.0.hooks.tracker {
             file.tracking = identify(tracker.find(&location).await, &found);
         }
         Ok(found)
@@ -350,21 +351,16 @@ impl AdminFiles {
                     is_present: false,
                     ..Handover::new(0, now)
                 };
-                self.announce(file.location(), removed);
+                self.0.announce_handover(&file.location(), removed);
             }
             if let Some(location) = file.arrival() {
-                self.announce(location, finished);
+                self.0.announce_handover(&location, finished);
             }
         }
 
         // The index has only synced events, and the administrator is about to look the file up.
         let _ = self.0.journal.wait_until(Stage::Synced).await;
         self.0.acknowledge(Ok(())).await
-    }
-
-    fn announce(&self, StoragePath { storage, path }: StoragePath, handover: Handover) {
-        let handover = Some(handover);
-        self.0.announce_arrival(&storage, FileArrival { path, handover });
     }
 }
 

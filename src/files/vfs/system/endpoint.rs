@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use argosy_events::tracking::Placement;
 use argosy_model::access::Departure;
 use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 
+use crate::record::placement_of;
 use crate::{FileType, QuotaHold, ScanRequest, ScanVerdict, SystemCaller, Vfs, VfsError};
 
 /// A transfer's access to one storage. Paths are relative to the storage's root. Clones are cheap.
@@ -99,6 +101,13 @@ impl Endpoint {
             Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns who has uploaded this `version` of a file and when, if its record says so.
+    pub fn placement(&self, path: &VirtualPath, version: FileVersion) -> Option<Placement> {
+        let (_, request) = self.0.stored_request(path).ok()?;
+        let known = self.0.inner.record_of(&request.mounted.into(), version)?;
+        placement_of(&known.record)
     }
 
     /// Starts to read a file at `offset`. On a remote storage, the stream holds a connection.

@@ -105,6 +105,12 @@ impl Inner {
 
 impl SystemCaller {
     pub(super) fn request(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
+        let (stored, request) = self.stored_request(path)?;
+        Ok((self.inner.with_records(stored, &request.mounted, None), request))
+    }
+
+    /// Like [`request`](Self::request), for the files as they are stored, whatever their records say.
+    pub(super) fn stored_request(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
         check_not_reserved(path, is_staging)?;
         let mounted = MountedPath {
             path: path.clone(),

@@ -127,7 +127,7 @@ async fn default_archive_is_hidden_and_expires_by_the_day() {
     });
     let time = |text: &str| argosy_model::clock::UnixMillis::from_rfc3339(text).unwrap();
     let archive = |base: &str, at: &str| {
-        let folder = crate::storages::archive::folder(&path(base), &name("deleted"), time(at)).unwrap();
+        let folder = crate::storages::archive::folder(&path(base), "deleted", time(at)).unwrap();
         fixture.root().join(&folder.to_string()[1..]).join("sub/a")
     };
     let expired = ["/", "/alice"].map(|base| archive(base, "2027-01-01T23:59:59Z"));

@@ -1,30 +1,25 @@
 //! Makes `write` sufficient instead of other permissions on a file that the account itself has uploaded.
 //!
 //! Clients verify an upload by its hash and set its time, some through another connection. Until they have handed it over,
-//! they also replace, resume, rename or remove it. An operation asks for an allowance only if the grants have denied it.
+//! they also replace, resume, rename or remove it. The file's [record](crate::record) says whose it is. An operation asks
+//! for an allowance only if the grants have denied it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use argosy_events::tracking::{LocationRole, Placement};
 use argosy_model::access::Access;
 use argosy_model::catalog::Operation;
-use argosy_model::clock::UnixMillis;
+use argosy_model::catalog::tables::file_records::Stage;
 use argosy_model::path::VirtualPath;
 use argosy_storage::{Attributes, FileType, FileVersion, Location, MountedPath, Policy};
 use parking_lot::Mutex;
 
-use super::handover::{RecentUpload, has_version};
 use super::retry::AcknowledgedContent;
 use crate::VfsError;
-use crate::context::OpContext;
+use crate::context::{OpContext, authorize};
 use crate::events::tracking::stored_at;
-
-/// How long before a transfer takes a file its sender can no longer start to change it.
-const CHANGE_MARGIN: Duration = Duration::from_secs(1);
-/// How far the clock of a storage or another node may differ from this node's.
-pub(super) const CLOCK_MARGIN: Duration = Duration::from_secs(2);
-const FOREVER: UnixMillis = UnixMillis(i64::MAX);
+use crate::limits::OWN_UPLOAD_TIME;
+use crate::record::is_same_file;
+use crate::record::table::Known;
 
 /// What an account wants to do with its upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,10 +47,9 @@ impl Purpose {
 pub(crate) struct Allowance {
     purpose: Purpose,
     pub location: Location,
-    pub upload: RecentUpload,
+    known: Known,
     /// Set if the upload has arrived and is not empty.
     pub acknowledged: Option<AcknowledgedContent>,
-    until: Mutex<UnixMillis>,
     /// `None` once another file has been found at the location.
     version: Mutex<Option<FileVersion>>,
 }
@@ -67,38 +61,21 @@ impl Allowance {
 
     /// Returns whether the file is empty, and only reserves its name.
     pub fn is_placeholder(&self) -> bool {
-        is_placeholder(&self.upload)
+        let progress = &self.known.record.progress;
+        !progress.has_arrived && progress.size == 0
     }
 
-    fn covers(&self, operation: Operation, path: &VirtualPath, now: UnixMillis) -> bool {
+    fn covers(&self, operation: Operation, path: &VirtualPath) -> bool {
         // The file can get any name in its folder.
         let is_at = |own: &VirtualPath| match operation {
             Operation::Rename => own.parent() == path.parent(),
             _ => own == path,
         };
-        self.purpose.covers(operation)
-            && self.location.paths().any(is_at)
-            && now < *self.until.lock()
-            && self.version().is_some()
+        self.purpose.covers(operation) && self.location.paths().any(is_at) && self.version().is_some()
     }
-}
-
-fn is_placeholder(upload: &RecentUpload) -> bool {
-    !upload.has_arrived && upload.handover.size == 0
 }
 
 impl OpContext {
-    /// Returns whether the tracked file `placed` has taken the place of `upload`.
-    ///
-    /// A later file can have the same size, time and identity, because file systems reuse inode numbers.
-    fn is_displaced(&self, upload: &RecentUpload, placed: &Placement, purpose: Purpose) -> bool {
-        let account = self.session.object_id(&(self.inner.view)());
-        let is_foreign = placed.tracking.sender_id != account;
-        let is_handed_over = purpose == Purpose::Change && upload.has_arrived && placed.renamed_from.is_some();
-
-        placed.copy.since >= upload.handover.arrived && (is_foreign || is_handed_over)
-    }
-
     pub(crate) fn locate_mounted(&self, path: &VirtualPath) -> Option<MountedPath> {
         self.locate(path).ok()?
     }
@@ -121,109 +98,69 @@ impl OpContext {
     }
 
     /// Allows this operation to use the file at `path` for `purpose`, if it is the account's own upload.
-    ///
-    /// Only a change can fail, if it cannot be [declared](Self::declare_change).
-    pub(crate) async fn allow(
-        &mut self,
-        purpose: Purpose,
-        path: &VirtualPath,
-    ) -> Result<Option<Arc<Allowance>>, VfsError> {
-        let Ok(mounted) = self.locate_authorized(Operation::Write, path) else {
-            return Ok(None);
-        };
-
+    pub(crate) async fn allow(&mut self, purpose: Purpose, path: &VirtualPath) -> Option<Arc<Allowance>> {
+        let mounted = self.locate_authorized(Operation::Write, path).ok()?;
         let location = self.resolve(mounted).await;
-        if purpose == Purpose::Change {
-            self.declare_change(&location).await?;
-        }
 
-        let allowance = self.find_allowance(purpose, location).await.map(Arc::new);
-        self.allowances.extend(allowance.clone());
-        Ok(allowance)
-    }
+        // The file may have been uploaded or handed over through another node.
+        let (_, file) = tokio::join!(
+            self.inner.records.catch_up(),
+            self.stat_stored(location.mounted.clone())
+        );
+        let file = file.ok().filter(|file| file.file_type == FileType::File)?;
+        let known = self.inner.record_of(&location, FileVersion::of(&file))?;
 
-    async fn find_allowance(&self, purpose: Purpose, location: Location) -> Option<Allowance> {
-        let file = self.stat_stored(location.mounted.clone()).await.ok()?;
-        let placed = self.find_placement(stored_at(&location)).await;
-        let upload = match self.find_upload(&location, &file, purpose).await {
-            Some(upload) => upload,
-            None => self.find_temporary_upload(&location, &file, placed.as_ref()?)?,
+        let progress = known.record.progress;
+        let is_allowed = match purpose {
+            Purpose::Change => self.may_change(&*self.access().ok()?, &known, &location.path),
+            Purpose::Verify | Purpose::Describe => {
+                let is_recent = !progress.has_arrived || self.inner.clock.now() < progress.used + OWN_UPLOAD_TIME;
+                is_recent && Some(known.record.sender_id) == self.sender_id()
+            }
         };
-
-        if placed.is_some_and(|placed| self.is_displaced(&upload, &placed, purpose)) {
+        if !is_allowed {
             return None;
         }
 
-        let until = match purpose {
-            Purpose::Verify | Purpose::Describe => FOREVER,
-            Purpose::Change => self.changeable_until(&location, &upload)?,
-        };
-
-        let is_acknowledged = purpose == Purpose::Change && upload.has_arrived && file.size > 0;
-        Some(Allowance {
+        let is_acknowledged = purpose == Purpose::Change && progress.has_arrived && file.size > 0;
+        let allowance = Arc::new(Allowance {
             purpose,
             location,
-            upload,
+            known,
             acknowledged: is_acknowledged.then(|| AcknowledgedContent::new(file.size)),
-            until: Mutex::new(until),
             version: Mutex::new(Some(FileVersion::of(&file))),
-        })
+        });
+        self.allowances.push(allowance.clone());
+        Some(allowance)
     }
 
-    /// Finds an older upload that still has its temporary name. It would otherwise keep its client from ever trying again.
-    fn find_temporary_upload(
-        &self,
-        location: &Location,
-        file: &Attributes,
-        placed: &Placement,
-    ) -> Option<RecentUpload> {
-        if self.session.is_visitor() || file.file_type != FileType::File || !self.is_temporary_name(&location.path) {
-            return None;
+    /// Returns whether the account has uploaded the file of `known`, which it calls `path`, and has not handed it over.
+    pub(crate) fn may_change(&self, access: &Access, known: &Known, path: &VirtualPath) -> bool {
+        let record = &known.record;
+        if Some(record.sender_id) != self.sender_id() {
+            return false;
         }
 
-        let account = self.session.object_id(&(self.inner.view)())?;
-        let Placement {
-            tracking,
-            copy,
-            renamed_from,
-        } = placed;
-
-        // An account that renames an untracked file is recorded as its sender.
-        let is_own =
-            tracking.sender_id == Some(account) && copy.role == LocationRole::Uploaded && renamed_from.is_none();
-        let is_unchanged = copy.size == file.size && file.modified.min(file.changed) <= copy.since + CLOCK_MARGIN;
-        (is_own && is_unchanged).then(|| RecentUpload::new(file, Some(tracking.clone()), copy.since))
-    }
-
-    /// Returns until when its sender may change `upload`, or `None` if it has been handed over.
-    ///
-    /// Without a transfer that waits for the sender, the arrival is the handover, because others act on it at once.
-    pub(super) fn changeable_until(&self, location: &Location, upload: &RecentUpload) -> Option<UnixMillis> {
-        if upload.is_handed_over {
-            return None;
-        }
-        if is_placeholder(upload) {
-            return Some(FOREVER);
+        let handover_time = match record.stage {
+            Stage::Open { .. } => return true,
+            Stage::HandedOver { .. } | Stage::Published { is_handed_over: false } => self.inner.handover_time(record),
+            _ => return false,
+        };
+        let is_in_time = handover_time.map(|time| self.inner.clock.now() < time);
+        if !record.progress.has_arrived {
+            return record.progress.size == 0 || is_in_time != Some(false);
         }
 
-        let view = (self.inner.view)();
-        let pending = self.pending_transfers(stored_at(location), Some(upload.handover.size));
-        let transfers = pending
-            .iter()
-            .filter_map(|pending| view.transfers.get(&pending.transfer));
-        let due = transfers
-            .map(|transfer| upload.handover.due(&transfer.spec.source))
-            .min();
-
-        match due {
-            Some(due) => Some(due - CHANGE_MARGIN).filter(|until| self.inner.clock.now() < *until),
-            None if upload.has_arrived => None,
-            None => Some(FOREVER),
-        }
+        // A published file is changed by its name. So the account must be unable to give that name to a file that it has
+        // handed over, and a handover through another node must be known here.
+        let mut paths = std::iter::successors(Some(path.clone()), VirtualPath::parent);
+        let may_rename = paths.any(|path| authorize(access, Operation::Rename, &path).is_ok());
+        let is_published = record.stage.unpublished().is_none();
+        is_published && is_in_time == Some(true) && !may_rename && known.is_shared && self.inner.records.can_commit()
     }
 
     /// Returns whether a rename would keep a file from being processed, as deleting it does.
-    pub(crate) async fn is_withdrawal(&mut self, from: &VirtualPath, to: &VirtualPath) -> Result<bool, VfsError> {
+    pub(crate) async fn is_withdrawal(&self, from: &VirtualPath, to: &VirtualPath) -> Result<bool, VfsError> {
         let Some(mounted) = self.locate_mounted(from) else {
             return Ok(false);
         };
@@ -242,56 +179,31 @@ impl OpContext {
             return Ok(false);
         }
 
-        // Even if no file is there, one could get the name before the rename starts.
-        let location = self.resolve(mounted.clone()).await;
-        self.declare_change(&location).await?;
-
-        match self.stat_stored(mounted).await {
-            Ok(found) => Ok(found.file_type == FileType::File),
-            Err(VfsError::NotFound) => Ok(false),
-            Err(error) => Err(error),
+        match self.stat_stored(mounted.clone()).await {
+            // Only an upload that is still open can be renamed then. Another file could get the name before the rename starts.
+            Err(VfsError::NotFound) => {
+                let (backend, request) = self.request(mounted);
+                backend.stat(&request, false).await.map(|_| false)
+            }
+            found => Ok(found?.file_type == FileType::File),
         }
-    }
-
-    /// Declares a rename, unless its source cannot be or contain a file that the account has handed over and may not remove.
-    pub(crate) async fn declare_rename(&mut self, from: &VirtualPath, to: &VirtualPath) -> Result<(), VfsError> {
-        let is_temporary_file = self.is_temporary_name(from) && self.authorize(Operation::MakeFolder, from).is_err();
-        if is_temporary_file || self.authorize(Operation::Delete, from).is_ok() {
-            return Ok(());
-        }
-
-        let Ok(source) = self.locate_authorized(Operation::Rename, from) else {
-            return Ok(());
-        };
-        let Ok(target) = self.locate_authorized(Operation::Rename, to) else {
-            return Ok(());
-        };
-
-        let source = self.resolve(source).await;
-        let target = self.resolve(target).await;
-        self.declare_move(&source, &target).await
     }
 
     /// Returns whether the account may remove the file at `path`, by a grant or because it has not handed it over.
-    pub(crate) async fn may_remove(&self, path: &VirtualPath) -> Result<bool, VfsError> {
-        if self.authorize(Operation::Delete, path).is_ok() {
-            return Ok(true);
-        }
-        Ok(self.clone().allow(Purpose::Change, path).await?.is_some())
-    }
-
-    /// Lets the allowance of an open file last as long as the transfers wait for `upload`.
-    pub(super) fn extend_allowance(&self, location: &Location, upload: &RecentUpload) {
-        for allowance in &self.allowances {
-            if let Some(until) = self.changeable_until(location, upload) {
-                *allowance.until.lock() = until;
-            }
-        }
+    pub(crate) async fn may_remove(&self, path: &VirtualPath) -> bool {
+        self.authorize(Operation::Delete, path).is_ok() || self.clone().allow(Purpose::Change, path).await.is_some()
     }
 
     /// Returns the permission that `operation` needs at `path`. No allowance overrides a denial.
     pub(crate) fn required_permission(&self, access: &Access, operation: Operation, path: &VirtualPath) -> Operation {
-        let covers = |allowance: &Arc<Allowance>| allowance.covers(operation, path, self.inner.clock.now());
+        let is_current = |allowance: &Allowance| {
+            let known = stored_at(&allowance.location).and_then(|place| self.inner.records.at(&place));
+            known.is_some_and(|known| self.may_change(access, &known, &allowance.location.path))
+        };
+        let covers = |allowance: &Arc<Allowance>| {
+            allowance.covers(operation, path) && (allowance.purpose != Purpose::Change || is_current(allowance))
+        };
+
         if self.allowances.iter().any(covers) && !access.has_denial(operation, path) {
             Operation::Write
         } else {
@@ -303,7 +215,9 @@ impl OpContext {
     pub(crate) fn check_allowance(&self, current: &Attributes) {
         for allowance in &self.allowances {
             let mut version = allowance.version.lock();
-            version.take_if(|version| !has_version(&allowance.location, current, *version));
+            let storage = &allowance.location.mounted.storage.spec;
+            let is_file = current.file_type == FileType::File;
+            version.take_if(|version| !is_file || !is_same_file(storage, *version, FileVersion::of(current)));
         }
     }
 
@@ -317,32 +231,18 @@ impl OpContext {
     }
 
     /// Looks at the file that an upload is about to replace under an allowance.
-    ///
-    /// The caller must keep the returned context until the upload is published, because it holds the name.
-    pub(crate) async fn recheck_allowance(&self) -> Result<Option<Box<Self>>, VfsError> {
+    pub(crate) async fn recheck_allowance(&self) -> Result<(), VfsError> {
         let Some(allowance) = self.allowances.first() else {
-            return Ok(None);
+            return Ok(());
         };
 
-        let Allowance { location, upload, .. } = &**allowance;
-        let mut changing = Box::new(self.clone());
-        changing.declare_change(location).await?;
-
-        match self.stat_stored(location.mounted.clone()).await {
+        let stat = self.stat_stored(allowance.location.mounted.clone());
+        match tokio::join!(self.inner.records.catch_up(), stat).1 {
             Ok(current) => self.check_allowance(&current),
             Err(VfsError::NotFound) => *allowance.version.lock() = None,
             Err(error) => return Err(error),
         }
-
-        // A rename hands a file over without changing its version. The tracker can lag, and the nodes forget.
-        if upload.has_arrived {
-            let placed = self.find_placement(stored_at(location)).await;
-            let is_displaced = placed.is_some_and(|placed| self.is_displaced(upload, &placed, allowance.purpose));
-            if is_displaced || changing.is_superseded(location, upload).await {
-                *allowance.version.lock() = None;
-            }
-        }
-        Ok(Some(changing))
+        Ok(())
     }
 
     /// Runs a change of attributes, for which `write` is enough on the account's own upload.
@@ -353,16 +253,16 @@ impl OpContext {
     ) -> Result<(), VfsError> {
         let allowance = match self.authorize(Operation::SetAttributes, path) {
             Ok(()) => None,
-            Err(_) => self.allow(Purpose::Describe, path).await?,
+            Err(_) => self.allow(Purpose::Describe, path).await,
         };
 
         change(self.clone()).await?;
 
-        if let Some(Allowance { location, upload, .. }) = allowance.as_deref()
+        if let Some(Allowance { location, known, .. }) = allowance.as_deref()
             && location.mounted.storage.spec.capabilities().keeps_times
             && let Ok(file) = self.stat_stored(location.mounted.clone()).await
         {
-            self.remember_time(location, upload.clone(), &file);
+            self.remember_time(&known.id, &file).await;
         }
         Ok(())
     }

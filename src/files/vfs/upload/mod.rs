@@ -1,8 +1,6 @@
 //! What applies only to uploads: resuming them, scanning them, and setting attributes after them.
 
 pub(super) mod allowance;
-pub(crate) mod contention;
-pub(crate) mod handover;
 pub(crate) mod open;
 pub(crate) mod owner;
 pub(crate) mod partial;

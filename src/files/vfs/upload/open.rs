@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use argosy_model::catalog::{ObjectId, StoragePath};
-use argosy_node::peers::PeerRoute;
+use argosy_node::peers::{PeerRoute, PeerRouter};
 use argosy_storage::Location;
 use parking_lot::Mutex;
 
+use crate::Vfs;
 use crate::context::OpContext;
 use crate::events::tracking::stored_at;
 
@@ -31,6 +32,15 @@ impl OpenUploads {
             found.extend(files.take(MAX_LISTED).map(|location| (*account, location.clone())));
         }
         found
+    }
+}
+
+impl Vfs {
+    /// Answers the other nodes' questions about open uploads.
+    pub fn add_route(&self, router: &mut PeerRouter) {
+        router.add(OPEN_UPLOADS, self, |vfs, _, accounts| async move {
+            Ok(vfs.inner.open_uploads.list(&accounts))
+        });
     }
 }
 

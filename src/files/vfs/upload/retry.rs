@@ -97,7 +97,7 @@ impl OpContext {
         // Comparing another sender's file with a guess would reveal its content.
         let mut verifying = self.clone();
         verifying.allowances.clear();
-        let own = verifying.allow(Purpose::Verify, source).await?;
+        let own = verifying.allow(Purpose::Verify, source).await;
         let own = own.ok_or(VfsError::Denied(Operation::Overwrite))?;
 
         let file = self.open_unrestricted(&own.location.mounted).await?;

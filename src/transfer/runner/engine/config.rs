@@ -352,7 +352,7 @@ impl Config {
         let root = TransferDestination::new(base.storage.clone().into(), VirtualPath::root());
         let relative = self.target(&root, file, file.name(), NameContext::at(now))?;
         let relative = relative.relative_to(&root.path).unwrap_or_default();
-        let folder = archive::folder(&base.path, name, now).map_err(|error| name_fault(error.into()))?;
+        let folder = archive::folder(&base.path, name.as_str(), now).map_err(|error| name_fault(error.into()))?;
         let target = resolve_name(&folder, relative).map_err(name_fault)?;
         Ok(Disposal::Archive(endpoint.clone(), target))
     }

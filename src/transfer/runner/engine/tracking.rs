@@ -51,6 +51,11 @@ impl TransferRun {
     ///
     /// Where the sender decides whether or under what name the file is delivered, this waits for a rebuild of the index.
     pub(super) async fn find_placement(&self, config: &Config, file: &SourceFile) -> Option<Placement> {
+        let recorded = config.source_endpoint().ok();
+        if let Some(placed) = recorded.and_then(|source| source.placement(&file.path, file.version)) {
+            return Some(placed);
+        }
+
         let location = StoragePath::new(config.source_storage(), &file.path);
         let written = file.version.modified.min(file.arrived);
 

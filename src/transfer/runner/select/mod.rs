@@ -19,6 +19,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use argosy_model::catalog::pattern::PatternError;
+use argosy_model::catalog::tables::file_records::FileRecord;
 use argosy_model::catalog::{
     AfterDelivery, Listings, NameTemplate, NameTemplateError, Pattern, SETTINGS_NAME, Storage, StoragePath,
     TemporaryNames, Transfer, TransferDestination, TransferMode, TransferSource, View, ViewSource,
@@ -331,6 +332,14 @@ impl Selector {
             Err(_) => return Arrival::NeedsScan,
         };
 
+        // Its publication announces it again.
+        if self
+            .record_at(path)
+            .is_some_and(|record| record.stage.unpublished().is_some())
+        {
+            return Arrival::Ignored;
+        }
+
         // Someone else may have begun to write the file during the wait.
         if handover.is_some_and(|handover| handover.size != file.version.size) {
             return Arrival::NeedsScan;
@@ -390,6 +399,16 @@ impl Selector {
             .ephemeral
             .locks_on(&StoragePath { storage, path }, false, self.clock.now());
         locks.iter().any(|lock| lock.location.path == file.path)
+    }
+
+    /// Returns the record of the upload that has the name `path`, or had it last.
+    fn record_at(&self, path: &VirtualPath) -> Option<Arc<FileRecord>> {
+        let view = self.views.as_ref()?();
+        let place = StoragePath::new(&self.source.storage, path);
+        view.operational
+            .file_records
+            .at(&place)
+            .map(|(_, record)| record.clone())
     }
 
     fn is_marker(&self, path: &VirtualPath) -> bool {

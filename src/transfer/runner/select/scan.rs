@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use argosy_api::transfers::{MAX_NOTED_FILES, NotedFile};
 use argosy_model::catalog::FileOrder;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_vfs::Handover;
 
 use super::marker::QUIET_MILLIS;
 use super::walk::Listed;
@@ -18,6 +20,8 @@ pub(super) const MAX_FILES: usize = if cfg!(test) { 100 } else { 100_000 };
 const MAX_PATH_BYTES: usize = 16 << 20;
 /// Maximum number of files that are compared between scans. Files that the caller knows take at most half.
 const MAX_SIGHTINGS: usize = if cfg!(test) { 1_000 } else { 1 << 20 };
+/// Interval at which a scan looks for a file that is due, and has not been published yet.
+const PUBLICATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of files that are named for one reason, so that a common reason does not hide the others.
 const MAX_NOTES_PER_REASON: usize = 20;
@@ -357,14 +361,37 @@ impl Collector<'_> {
             Some(_) => old_enough_at.map(|_| "is younger than `min_age`"),
         };
 
+        // The time of a file in a bucket is that of its publication, which can be that of several uploads.
+        let record = selector.record_at(&file.path);
+        let time = match &record {
+            Some(record) if changed == file.version.modified && record.progress.size == file.version.size => {
+                record.progress.named
+            }
+            _ => file.version.modified,
+        };
+
         let rank = match selector.source.order {
-            FileOrder::Oldest => file.version.modified.0,
-            FileOrder::Newest => file.version.modified.0.saturating_neg(),
+            FileOrder::Oldest => time.0,
+            FileOrder::Newest => time.0.saturating_neg(),
             FileOrder::Name => 0,
         };
         let rank = (rank, file.path.clone());
 
-        if let Some(due) = selector.arrivals.waits_until(&file.path, now) {
+        let mut due = selector.arrivals.waits_until(&file.path, now);
+        if due.is_none()
+            && let Some(record) = record.filter(|record| record.stage.unpublished().is_some())
+        {
+            self.scan
+                .waiting
+                .add(&file.path, "waits until its sender is done with it");
+            due = Some(
+                Handover::from(record.progress)
+                    .due(&selector.source)
+                    .max(now + PUBLICATION_INTERVAL),
+            );
+        }
+
+        if let Some(due) = due {
             // A run waits for the file. A continuous transfer takes it when it is due.
             self.scan.stable_at = self.scan.stable_at.max(Some(due.max(stable_at.unwrap_or(due))));
             if selector.source.strict_order {

@@ -224,6 +224,10 @@ pub enum Violation {
     TooManyEphemeralOps,
     #[error("a change to the state of a job is too large")]
     JobStateTooLarge,
+    #[error("the file has just been changed")]
+    FileRecordChanged,
+    #[error("too many files are in flight")]
+    TooManyFileRecords,
     #[error("{key} appears twice in one transaction")]
     DuplicateKey { key: ObjectKey },
     #[error("only one {kind} object can exist, and it must be named `{}`", kind.metadata().singleton.unwrap_or_default())]

@@ -240,6 +240,8 @@ impl Violation {
             | Self::Outdated
             | Self::TooManyEphemeralOps
             | Self::JobStateTooLarge
+            | Self::FileRecordChanged
+            | Self::TooManyFileRecords
             | Self::SingletonName { kind: _ }
             | Self::TenantName
             | Self::As2NamesTaken

@@ -1,18 +1,14 @@
-//! What the operations of accounts without `delete` are doing to which names.
+//! The intents that members of 0.1.0 commit.
 //!
-//! An intent has no expiry, because a node that does not respond may be at work for any time.
+//! Nothing reads them. They are applied only because every member must compute the same state during a rolling upgrade,
+//! and are removed once the cluster has [file records](super::file_records).
 
 use argosy_state_machine::{Change, CodecError, NodeId};
-use argosy_util::crypto::short_hash;
 use serde::{Deserialize, Serialize};
 
 use super::{Row, RowKey, Table};
-use crate::catalog::{ObjectId, StoragePath};
+use crate::catalog::ObjectId;
 use crate::clock::UnixMillis;
-use crate::path::fold_case;
-
-/// A path with more components counts as its ancestor at this depth.
-const MAX_DEPTH: usize = 32;
 
 /// Identifies one run of a node. A node that has been restarted cannot answer for its earlier run.
 pub type InstanceId = u32;
@@ -24,12 +20,6 @@ pub struct Origin {
     pub account: ObjectId,
     /// The instance on which they run.
     pub instance: InstanceId,
-}
-
-impl Origin {
-    fn bounds(account: ObjectId) -> [Self; 2] {
-        [InstanceId::MIN, InstanceId::MAX].map(|instance| Self { account, instance })
-    }
 }
 
 impl RowKey for Origin {
@@ -73,21 +63,6 @@ impl RowKey for IntentId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathDigest(Vec<u32>);
 
-impl PathDigest {
-    /// Returns the digest of `location`, which is the same for all spellings on a case-insensitive storage.
-    pub fn new(location: &StoragePath) -> Self {
-        let storage = location.storage.as_str().as_bytes();
-        let components = location.path.components().take(MAX_DEPTH);
-        let names = std::iter::once(storage).chain(components);
-
-        Self(Vec::from_iter(names.map(|name| short_hash(&fold_case(name)) as u32)))
-    }
-
-    fn overlaps(&self, other: &Self) -> bool {
-        self.0.starts_with(&other.0) || other.0.starts_with(&self.0)
-    }
-}
-
 /// What an operation is about to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -97,26 +72,6 @@ pub enum Action {
     Change(PathDigest),
     /// Rename a file or folder that may have been handed over.
     Move { from: PathDigest, to: PathDigest },
-}
-
-impl Action {
-    /// Returns whether one of the actions could bring a handed-over file to where the other changes an upload.
-    pub fn excludes(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Change(changed), Self::Move { to, .. }) | (Self::Move { to, .. }, Self::Change(changed)) => {
-                changed.overlaps(to)
-            }
-            _ => false,
-        }
-    }
-
-    /// Returns whether the action can alter what is at `path`.
-    pub fn affects(&self, path: &PathDigest) -> bool {
-        match self {
-            Self::Change(changed) => changed.overlaps(path),
-            Self::Move { from, to } => from.overlaps(path) || to.overlaps(path),
-        }
-    }
 }
 
 /// An action that may be in progress.
@@ -165,23 +120,6 @@ pub struct Intents {
 }
 
 impl Intents {
-    /// Iterates over the running intents of `account`.
-    pub fn running_for(&self, account: ObjectId) -> impl Iterator<Item = (InstanceId, &Action)> {
-        let [first, last] = Origin::bounds(account);
-        let id = |origin, number| IntentId { origin, number };
-
-        let rows = self.running.range(id(first, u64::MIN)..=id(last, u64::MAX));
-        rows.map(|(id, intent)| (id.origin.instance, &intent.action))
-    }
-
-    /// Iterates over the times at which each instance has last ended an intent of `account`.
-    pub fn ended_for(&self, account: ObjectId) -> impl Iterator<Item = (InstanceId, UnixMillis)> {
-        let [first, last] = Origin::bounds(account);
-
-        let rows = self.ended.range(first..=last);
-        rows.map(|(origin, end)| (origin.instance, end.0))
-    }
-
     /// Applies `operation` at the cluster time `at`, and appends the changed rows to `changes`.
     pub fn apply(&mut self, operation: &IntentOp, at: UnixMillis, changes: &mut Vec<Change>) {
         match operation {
@@ -203,6 +141,13 @@ impl Intents {
         }
     }
 
+    /// Removes all rows.
+    pub fn clear(&mut self, changes: &mut Vec<Change>) {
+        let Self { running, ended } = std::mem::take(self);
+        changes.extend(running.keys().map(|id| Intent::change(id, None)));
+        changes.extend(ended.keys().map(|origin| LastEnd::change(origin, None)));
+    }
+
     /// Loads a stored row. Returns `false` if it belongs to another table.
     pub fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         Ok(self.running.restore(key, row)? || self.ended.restore(key, row)?)
@@ -213,36 +158,6 @@ impl Intents {
 mod tests {
     use super::*;
     use crate::catalog::{OperationalOp, OperationalState};
-    use crate::ids::Name;
-    use crate::path::VirtualPath;
-
-    fn digest(path: &str) -> PathDigest {
-        let path = VirtualPath::parse(path.as_bytes()).unwrap();
-        PathDigest::new(&StoragePath::new(&Name::parse("disk").unwrap(), &path))
-    }
-
-    #[test]
-    fn move_excludes_a_change_at_or_below_its_target() {
-        let deep = "/x".repeat(MAX_DEPTH + 1);
-
-        for (changed, target, expected) in [
-            ("/a/b", "/a/b", true),
-            ("/a/b", "/A/B", true),
-            ("/a/b", "/a", true),
-            ("/a/b", "/a/c", false),
-            ("/source", "/a", false),
-            (&format!("{deep}/a"), &deep, true),
-        ] {
-            let change = Action::Change(digest(changed));
-            let moving = Action::Move {
-                from: digest("/source"),
-                to: digest(target),
-            };
-
-            assert_eq!(change.excludes(&moving), expected, "{changed} {target}");
-            assert_eq!(moving.excludes(&change), expected, "{changed} {target}");
-        }
-    }
 
     #[test]
     fn intents_and_their_ends_survive_a_restart() {
@@ -255,7 +170,7 @@ mod tests {
             id: id(number),
             intent: Intent {
                 node: NodeId(1),
-                action: Action::Change(digest("/a")),
+                action: Action::Change(PathDigest(vec![1, 2])),
             },
         };
 
@@ -273,7 +188,9 @@ mod tests {
         }
 
         assert_eq!(restored, state);
-        assert_eq!(restored.intents.running_for(account).count(), 1);
-        assert!(restored.intents.ended_for(account).eq([(7, UnixMillis(5))]));
+
+        let mut removed = Vec::new();
+        restored.intents.clear(&mut removed);
+        assert_eq!((removed.len(), restored.intents), (2, Intents::default()));
     }
 }

@@ -9,6 +9,7 @@ pub mod change_requests;
 pub mod checkpoints;
 pub mod claims;
 pub mod ephemeral;
+pub mod file_records;
 pub mod handler_cursors;
 pub mod intents;
 pub mod last_applied;

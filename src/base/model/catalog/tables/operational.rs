@@ -15,6 +15,7 @@ use super::alerts::{Alert, AlertOp};
 use super::as2_messages::{As2Messages, As2Op};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
+use super::file_records::{FileRecords, RecordChange};
 use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::intents::{IntentOp, Intents};
 use super::last_applied::LastApplied;
@@ -167,7 +168,9 @@ pub struct OperationalState {
     pub shares: Shares,
     /// The claims on keys of object stores.
     pub claims: Table<Claim>,
-    /// The names on which accounts without `delete` are at work.
+    /// The uploads that are in flight.
+    pub file_records: FileRecords,
+    /// What members of 0.1.0 are doing to which names.
     pub intents: Intents,
     /// The running or last migration of each encrypted storage.
     pub migrations: Table<Migration>,
@@ -237,7 +240,9 @@ pub enum OperationalOp {
     Share(ShareOp),
     /// Acquires or releases the claim on a key of an object store.
     Claim(ClaimOp),
-    /// Begins or ends the work of an account on a name.
+    /// Changes the record of an upload. It needs feature level 2.
+    FileRecord(Box<RecordChange>),
+    /// Begins or ends the work of an account on a name. Only members of 0.1.0 propose it.
     Intent(IntentOp),
     /// Starts a migration of an encrypted storage, or records its progress.
     Migration { storage: Name, change: MigrationOp },
@@ -375,6 +380,7 @@ impl OperationalState {
                 changes.push(self.set_pause(Some(pause)));
                 self.journals.reset(changes);
                 self.shares.reset(changes);
+                self.file_records.reset(at, changes);
             }
             OperationalOp::Files { storage, change } => changes.push(self.storage_files.apply(storage, *change, at)),
             OperationalOp::Journal { journal, change } => changes.push(self.journals.apply(journal, *change)),
@@ -398,6 +404,10 @@ impl OperationalState {
             OperationalOp::As2(change) => self.as2_messages.apply(change, revision, at, changes)?,
             OperationalOp::Login(change) => self.refused_logins.apply(change, at, changes),
             OperationalOp::Claim(change) => self.claims.apply(change, at, changes),
+            OperationalOp::FileRecord(change) => {
+                self.file_records.apply(change, revision, at, changes)?;
+                self.intents.clear(changes);
+            }
             OperationalOp::Intent(change) => self.intents.apply(change, at, changes),
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
@@ -447,6 +457,7 @@ impl OperationalState {
             || self.last_applied.restore(key, row)?
             || self.revocations.restore(key, row)?
             || self.claims.restore(key, row)?
+            || self.file_records.restore(key, row)?
             || self.intents.restore(key, row)?
             || self.refused_logins.restore(key, row)?
             || self.as2_messages.restore(key, row)?

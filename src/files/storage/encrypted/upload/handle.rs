@@ -150,6 +150,10 @@ impl WritableFile for Handle {
         self.upload.file.set_properties(value).await
     }
 
+    async fn store_as(&self, content_name: Option<Bytes>) {
+        self.upload.file.store_as(content_name).await;
+    }
+
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
         if self.check_writer().is_err() {
             return Ok(None);

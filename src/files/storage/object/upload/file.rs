@@ -262,6 +262,14 @@ impl WritableFile for UploadFile {
         self.info.granted.write().and(self.upload.status.lock().failure.clone())
     }
 
+    async fn store_as(&self, content_name: Option<Bytes>) {
+        let set = self.upload.run(move |writer| {
+            writer.store_as(content_name.as_deref());
+            Box::pin(async { Ok(()) })
+        });
+        let _ = set.await;
+    }
+
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
         let has_content =
             self.info.granted.write().is_some() && self.upload.run(|writer| Box::pin(writer.seal())).await?;

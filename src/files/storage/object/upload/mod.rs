@@ -4,7 +4,8 @@
 //! key, and otherwise to the staging folder, from which it is copied. That is necessary if it must be inspected first,
 //! on Azure because publishing a blob discards the blocks of other uploads to its name, and on GCS because completing
 //! an upload takes no condition. It is also necessary on a store without conditional writes, because Garage aborts a
-//! multipart upload when its key is written or deleted.
+//! multipart upload when its key is written or deleted. A file that is stored under its ID has a key of its own beside
+//! its target.
 //!
 //! | Key in the staging folder | Content |
 //! |---|---|
@@ -14,6 +15,7 @@
 
 mod buffer;
 mod clean;
+mod content;
 mod file;
 mod record;
 mod resumable;

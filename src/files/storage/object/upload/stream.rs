@@ -62,6 +62,8 @@ pub(super) struct PartStream {
     pub(super) file: RecordFile,
     /// Whether the parts are assembled in the staging folder.
     is_staged: bool,
+    /// The key beside the target that gets the content instead, if the caller has asked for that.
+    pub(super) content_key: Option<String>,
     buffer: PartBuffer,
     /// Set while the buffer's content is in the tail object: the offsets and lengths of the early writes at its end.
     unloaded: Option<Vec<(u64, usize)>>,
@@ -94,6 +96,7 @@ impl PartStream {
             client,
             clock,
             is_staged,
+            content_key: None,
             buffer: PartBuffer::new(stored.part_bytes, Vec::new()),
             unloaded: stored.tail.as_ref().map(|_| Vec::new()),
             memory: None,
@@ -412,7 +415,7 @@ impl PartStream {
                 let key = if self.is_staged || self.client.is_coordinated().await? {
                     self.data_key("content")
                 } else {
-                    self.record().target.clone()
+                    self.content_key.as_ref().unwrap_or(&self.record().target).clone()
                 };
                 let upload = self.client.start_multipart(key, &self.record().id).await?;
                 self.file.record.multipart.insert(upload).clone()

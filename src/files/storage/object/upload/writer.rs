@@ -357,12 +357,12 @@ impl Writer {
         let result = async {
             self.finish().await?;
             if self.stream.has_parts() {
-                return self.publish(None, precondition).await;
+                return self.store_or_publish(None, precondition).await;
             }
             self.stream.tail().await?;
             self.stream.check_not_taken_over().await?;
             let data = self.stream.take_tail();
-            let published = self.publish(Some(&data), precondition).await;
+            let published = self.store_or_publish(Some(&data), precondition).await;
             published.inspect_err(|_| self.stream.return_tail(data))
         };
 
@@ -400,13 +400,13 @@ impl Writer {
             .map_err(|_| error.clone())?
     }
 
-    fn authorize_publish(&self) -> Result<bool, StorageError> {
+    pub(super) fn authorize_publish(&self) -> Result<bool, StorageError> {
         self.caller.policy.check_upload_size(self.size())?;
         Ok(self.caller.authorize_publish(&self.location)? && !self.is_exclusive)
     }
 
     /// Creates the object from `data`, or else from the parts.
-    async fn publish(
+    pub(super) async fn publish(
         &mut self,
         data: Option<&Bytes>,
         precondition: Option<Precondition>,
@@ -414,7 +414,6 @@ impl Writer {
         let mut vacancy = self.guards.vacancy.take();
         let client = &self.uploads.client;
         let is_coordinated = client.is_coordinated().await?;
-        let size = self.size();
         let record = self.stream.record();
         let target = &record.target;
 
@@ -508,9 +507,17 @@ impl Writer {
             }
         };
 
+        Ok(Published {
+            replaced_size,
+            ..self.describe(etag, data)
+        })
+    }
+
+    /// Describes the new object with `etag` that has been made from `data`, or else from the parts.
+    pub(super) fn describe(&self, etag: String, data: Option<&Bytes>) -> Published {
         let object = ObjectVersion {
-            key: target.clone(),
-            size,
+            key: self.stream.record().target.clone(),
+            size: self.size(),
             modified: UnixMillis(self.stream.now().0 / 1000 * 1000),
             etag,
             temporary_name: None,
@@ -521,13 +528,14 @@ impl Writer {
             hash.extend(data);
         }
 
-        Ok(Published {
+        Published {
             location: self.location.clone(),
             attributes: object.attributes(),
-            replaced_size,
+            replaced_size: None,
             is_complete: true,
             hash,
-        })
+            content_name: None,
+        }
     }
 
     /// Ends the upload without publishing it, and either retains or removes it.

@@ -69,6 +69,8 @@ pub(super) struct StagedUpload {
     rewrite: Option<OpenRewrite>,
     /// Condition that the replaced file must satisfy.
     pub(super) precondition: OnceLock<Precondition>,
+    /// The name that the next commit gives the file instead of its own, if it can.
+    pub(super) content_name: Mutex<Option<bytes::Bytes>>,
     state: RwLock<State>,
     pub(super) written_ranges: Mutex<ByteRanges>,
     /// The hash of what has been written in order, if files are hashed. Updated while the state is locked.
@@ -267,6 +269,7 @@ impl StagedUpload {
             file: Arc::new(file),
             identity,
             writers: AtomicUsize::new(1),
+            content_name: Mutex::default(),
             changes: AtomicU64::new(1),
             synced: AtomicU64::new(0),
             resumable,

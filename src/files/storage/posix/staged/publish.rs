@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 
 use argosy_model::catalog::{Durability, Operation};
 use argosy_util::error::Message;
-use rustix::fs::{Gid, Uid};
+use bytes::Bytes;
+use rustix::fs::{AtFlags, Gid, Uid};
 use rustix::io::Errno;
 
 use super::{
@@ -28,12 +29,14 @@ impl StagedUpload {
         let mut state = self.write();
         state.stage.check()?;
 
+        let mut content_name = self.content_name.lock().take();
         let result = match state.stage {
             Stage::Published => {
+                content_name = None;
                 context.caller.authorize_publish(&state.location)?;
                 self.sync_file(context, &state).and_then(|()| self.attributes())
             }
-            _ => self.publish(context, &mut state),
+            _ => self.publish(context, &mut state, &mut content_name),
         };
 
         let attributes = result.inspect_err(|error| {
@@ -51,10 +54,17 @@ impl StagedUpload {
             attributes,
             is_complete: false,
             hash: self.hash.as_ref().map(|hash| hash.lock().take()),
+            content_name,
         })
     }
 
-    fn publish(&self, context: &OpContext, state: &mut State) -> Result<Attributes, StorageError> {
+    /// Clears `content_name` unless the file gets that name.
+    fn publish(
+        &self,
+        context: &OpContext,
+        state: &mut State,
+        content_name: &mut Option<Bytes>,
+    ) -> Result<Attributes, StorageError> {
         context.caller.authorize_publish(&state.location)?;
         self.check_resumed_without_gap(state)?;
         let root = context.posix.open_verified_root(&state.location.mounted.storage)?;
@@ -111,9 +121,14 @@ impl StagedUpload {
             stat_at(&folder, name).ok()
         };
         let own_reservation = own_reservation && is_own_reservation(state, current.as_ref());
+        let is_taken = current.is_some();
         let replaced = current.filter(|current| !own_reservation && current.attributes.file_type == FileType::File);
         let no_replace = self.resumable().is_some_and(|resumable| resumable.no_replace);
         let replaces = own_reservation || !no_replace && may_replace;
+
+        let is_new_file = (own_reservation || !is_taken) && self.writers.load(Ordering::SeqCst) == 1;
+        // Some file systems allow only short names.
+        content_name.take_if(|content| !is_new_file || stat_at(&folder, content).err() != Some(Errno::NOENT));
 
         context.posix.faults.check(FaultPoint::Rename)?;
         #[cfg(feature = "injected-bugs")]
@@ -140,7 +155,9 @@ impl StagedUpload {
             self.set_mark(Mark::Set)?;
         }
 
-        let renamed = if replaces {
+        let renamed = if let Some(content) = content_name {
+            rustix::fs::renameat(&self.folder, &staged_name, &folder, &content[..])
+        } else if replaces {
             rustix::fs::renameat(&self.folder, &staged_name, &folder, name)
         } else {
             rename_no_replace((&self.folder, &staged_name), (&folder, name), &context.posix.faults)
@@ -152,6 +169,11 @@ impl StagedUpload {
             Ok(()) => {}
             Err(Errno::NOENT) if stat_at(&self.folder, &staged_name).is_err() => return Err(StorageError::TakenOver),
             Err(errno) => return Err(map_errno("publishing the upload", errno)),
+        }
+
+        if own_reservation && content_name.is_some() {
+            let removed = rustix::fs::unlinkat(&folder, name, AtFlags::empty());
+            removed.map_err(|errno| map_errno("releasing the name of the upload", errno))?;
         }
 
         let published = self.published_attributes(written);

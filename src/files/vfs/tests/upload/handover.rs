@@ -1,100 +1,12 @@
 //! Tests of what an account with only `write` may do with its own uploads, and of the reports to transfers.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use argosy_events::tracking::PendingTransfer;
-use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Kind, Object, ObjectId, ObjectKey, Operation, Transfer};
+use argosy_model::catalog::{AfterDelivery, Operation};
 use bytes::Bytes;
-use parking_lot::Mutex;
-use serde_json::json;
 
-use crate::tests::fixture::{Fixture, User, account, grant, mount, name, path, resuming, writing};
+use super::inbox::Inbox;
+use crate::tests::fixture::{User, path, resuming, writing};
 use crate::upload::allowance::Purpose;
-use crate::{AttributeChange, Departure, Handover, HashAlgorithm, HashRequest, OpenOptions, VfsError, VfsHooks};
-
-/// `alice` and `bob` can only write, to the same folder. A transfer with the default times takes its files, except `*.log`.
-pub(super) struct Inbox {
-    pub fixture: Fixture,
-    alice: User,
-    bob: User,
-    announced: Arc<Mutex<Vec<Handover>>>,
-}
-
-/// Returns the hooks that select the files of an [`Inbox`] for its transfer.
-pub(super) fn transfer_hooks() -> VfsHooks {
-    VfsHooks {
-        pending_transfers: Some(|_, location, _, _| {
-            let is_ignored = [".log", ".tmp"]
-                .iter()
-                .any(|end| location.path.to_string().ends_with(end));
-            let route = PendingTransfer {
-                transfer: name("route"),
-                destinations: Vec::new(),
-            };
-            Vec::from_iter((!is_ignored).then_some(route))
-        }),
-        ..VfsHooks::default()
-    }
-}
-
-impl Inbox {
-    pub fn new() -> Self {
-        let fixture = Fixture::in_memory();
-        for sender in ["alice", "bob"] {
-            let mut spec = account("/alice");
-            spec.home = Some(mount("/", "/alice", Some(vec![grant("/", &[Operation::Write])])));
-            let mut account = Object::clone(&object(sender, spec));
-            account.id = ObjectId::new(&ObjectKey::new(Kind::Account, &account.name), 1, fixture.clock.now());
-            fixture.update_view(|view| {
-                view.accounts.insert(name(sender), Arc::new(account));
-            });
-        }
-
-        let transfer = json!({"source": {"storage": "disk"}, "after": "delete"});
-        let transfer: Transfer = serde_json::from_value(transfer).unwrap();
-        fixture.update_view(|view| {
-            view.transfers.insert(name("route"), object("route", transfer));
-        });
-
-        let announced = Arc::new(Mutex::new(Vec::new()));
-        let log = announced.clone();
-        let node = fixture.node_with_hooks(VfsHooks {
-            arrival_hook: Some(Box::new(move |_, arrival| log.lock().extend(arrival.handover))),
-            ..transfer_hooks()
-        });
-
-        Self {
-            alice: User::new(&fixture, &node, "alice"),
-            bob: User::new(&fixture, &node, "bob"),
-            fixture,
-            announced,
-        }
-    }
-
-    fn grant_rename(&self) {
-        self.grant(&[Operation::Write, Operation::Rename]);
-    }
-
-    pub fn grant(&self, operations: &[Operation]) {
-        self.fixture.update_view(|view| {
-            let mut account = Object::clone(&view.accounts.get("alice").unwrap());
-            account.spec.home.as_mut().unwrap().grants = vec![grant("/", operations)];
-            view.accounts.insert(name("alice"), Arc::new(account));
-        });
-    }
-
-    pub fn wait(&self, seconds: u64) {
-        let clock = &self.fixture.clock;
-        clock.set(clock.now() + Duration::from_secs(seconds));
-    }
-
-    fn leave(&self, departure: Departure) {
-        let session = &self.alice.session;
-        self.alice.vfs.note_departure(&session.service, session.peer, departure);
-    }
-}
+use crate::{AttributeChange, Departure, HashAlgorithm, HashRequest, OpenOptions, Vfs, VfsError};
 
 async fn hash(user: &User, file: &str, length: Option<u64>) -> Result<(), VfsError> {
     let request = HashRequest {
@@ -127,7 +39,11 @@ async fn change(user: &User, how: &str, file: &str) -> Result<(), VfsError> {
 
 #[tokio::test]
 async fn sender_can_change_only_its_own_upload_and_only_until_the_handover() {
-    for how in ["replace", "remove", "rename", "rename over", "append", "resume"] {
+    let ways = ["replace", "remove", "rename", "rename over", "append", "resume"];
+    for (how, after) in ways
+        .into_iter()
+        .flat_map(|how| [AfterDelivery::Delete, AfterDelivery::Keep].map(|after| (how, after)))
+    {
         for (case, file, is_allowed) in [
             ("connected", "/a", true),
             ("quiet", "/a", false),
@@ -142,7 +58,7 @@ async fn sender_can_change_only_its_own_upload_and_only_until_the_handover() {
             ("another sender", "/a.tmp", false),
             ("replaced outside", "/a", false),
         ] {
-            let inbox = Inbox::new();
+            let inbox = Inbox::with_transfer(after);
             let alice = &inbox.alice;
             match case {
                 "another sender" => inbox.bob.upload(file, b"old").await.unwrap(),
@@ -154,23 +70,23 @@ async fn sender_can_change_only_its_own_upload_and_only_until_the_handover() {
             }
 
             match case {
-                "quiet" => inbox.wait(30),
-                "logged out" => inbox.leave(Departure::Logout),
-                "closed" | "closed long ago" => inbox.leave(Departure::Close),
+                "quiet" => inbox.wait(30).await,
+                "logged out" => inbox.leave(Departure::Logout).await,
+                "closed" | "closed long ago" => inbox.leave(Departure::Close).await,
                 "replaced outside" => {
                     inbox.fixture.write_file("outside", b"old");
                     std::fs::rename(inbox.fixture.on_disk("outside"), inbox.fixture.on_disk("a")).unwrap();
                 }
                 _ => {}
             }
-            inbox.wait(if case == "closed long ago" { 5 } else { 0 });
+            inbox.wait(if case == "closed long ago" { 5 } else { 0 }).await;
 
             let result = change(alice, how, file).await;
-            let is_changed = inbox.fixture.read_file(&file[1..]).as_deref() != Some(b"old");
+            let is_changed = inbox.content(file).await.as_deref() != Some(b"old");
             assert_eq!(
                 [result.is_ok(), is_changed],
                 [is_allowed; 2],
-                "{how} {file}, {case}: {result:?}"
+                "{how} {file}, {case}, {after:?}: {result:?}"
             );
         }
     }
@@ -217,7 +133,7 @@ async fn waiting_upload_is_replaced_only_by_a_retry() {
             assert_eq!(result.is_ok(), is_retry, "{how} {content:?}: {result:?}");
 
             let expected = if is_retry { content } else { "order 1" };
-            assert_eq!(inbox.fixture.read_file("a").unwrap(), expected.as_bytes(), "{how}");
+            assert_eq!(inbox.content("/a").await.unwrap(), expected.as_bytes(), "{how}");
         }
     }
 }
@@ -283,15 +199,15 @@ async fn open_file_cannot_change_what_has_been_handed_over_or_replaced_since() {
             file.write_at(0, Bytes::from("old and new")).await.unwrap();
 
             if is_replaced {
-                std::fs::remove_file(inbox.fixture.on_disk("a")).unwrap();
+                inbox.other_node("alice").remove("/a").await.unwrap();
                 inbox.bob.upload("/a", b"bob's").await.unwrap();
             } else {
-                inbox.wait(30);
+                inbox.wait(30).await;
             }
 
-            let before = inbox.fixture.read_file("a");
+            let before = inbox.content("/a").await;
             assert!(file.commit().await.is_err(), "{options:?} {is_replaced}");
-            assert_eq!(inbox.fixture.read_file("a"), before);
+            assert_eq!(inbox.content("/a").await, before);
         }
     }
 }
@@ -307,10 +223,8 @@ async fn open_file_cannot_change_what_a_rename_has_handed_over() {
         let file = alice.open("/a", &options).await.unwrap();
         file.write_at(0, Bytes::from("old and new")).await.unwrap();
 
-        // The file is renamed through another node, and back through this one.
-        std::fs::rename(inbox.fixture.on_disk("a"), inbox.fixture.on_disk("b")).unwrap();
-        inbox.wait(1);
-        let other = User::new(&inbox.fixture, &alice.vfs, "alice");
+        let other = inbox.other_node("alice");
+        other.rename("/a", "/b", false).await.unwrap();
         other.rename("/b", "/a", false).await.unwrap();
 
         let result = if is_synced {
@@ -319,7 +233,7 @@ async fn open_file_cannot_change_what_a_rename_has_handed_over() {
             file.commit().await
         };
         assert!(result.is_err(), "{options:?} {is_synced}");
-        assert_eq!(inbox.fixture.read_file("a").unwrap(), b"old");
+        assert_eq!(inbox.content("/a").await.unwrap(), b"old");
     }
 }
 
@@ -327,17 +241,19 @@ async fn open_file_cannot_change_what_a_rename_has_handed_over() {
 async fn slow_replacement_keeps_the_transfer_waiting() {
     let inbox = Inbox::new();
     inbox.alice.upload("/a", b"").await.unwrap();
-    inbox.wait(20);
+    inbox.wait(20).await;
 
     let file = inbox.alice.open("/a", &writing()).await.unwrap();
     for offset in 0..3 {
-        inbox.wait(20);
+        inbox.wait(20).await;
         file.write_at(offset, Bytes::from("x")).await.unwrap();
-        assert_eq!(inbox.announced.lock().last().unwrap().used, inbox.fixture.clock.now());
+        while inbox.announced.lock().last().unwrap().used < inbox.fixture.clock.now() {
+            tokio::task::yield_now().await;
+        }
     }
 
     file.commit().await.unwrap();
-    assert_eq!(inbox.fixture.read_file("a").unwrap(), b"xxx");
+    assert_eq!(inbox.content("/a").await.unwrap(), b"xxx");
 }
 
 #[tokio::test]
@@ -350,7 +266,7 @@ async fn rename_grant_does_not_withdraw_what_has_been_handed_over() {
     alice.upload("/b", b"2").await.unwrap();
     assert_eq!(alice.rename("/a", "/a.tmp", false).await, Ok(()));
 
-    inbox.leave(Departure::Logout);
+    inbox.leave(Departure::Logout).await;
     assert_eq!(
         alice.rename("/b", "/b.tmp", false).await,
         Err(VfsError::Denied(Operation::Delete))
@@ -370,60 +286,36 @@ async fn rename_grant_does_not_withdraw_what_has_been_handed_over() {
 }
 
 #[tokio::test]
-async fn handed_over_file_does_not_take_a_name_that_is_being_changed() {
-    for how in ["remove", "hide", "publish"] {
-        let inbox = Inbox::new();
-        let alice = &inbox.alice;
-        inbox.grant_rename();
-
-        alice.upload("/order", b"1").await.unwrap();
-        inbox.leave(Departure::Logout);
-        alice.upload("/decoy", b"1").await.unwrap();
-
-        // The change has been authorized, and has not reached the storage yet.
-        let decoy = path("/decoy");
-        let mut changing = alice.vfs.context(&alice.session);
-        if how == "hide" {
-            alice.vfs.remove(&alice.session, &decoy).await.unwrap();
-            assert_eq!(changing.is_withdrawal(&decoy, &path("/decoy.tmp")).await, Ok(false));
-        } else {
-            changing.allow(Purpose::Change, &decoy).await.unwrap().unwrap();
-            if how == "publish" {
-                changing.intents.clear();
-                changing = *changing.recheck_allowance().await.unwrap().unwrap();
-            }
-            alice.vfs.remove(&alice.session, &decoy).await.unwrap();
-        }
-
-        let renamed = alice.rename("/order", "/decoy", false).await;
-        assert!(matches!(renamed, Err(VfsError::Busy(_))), "{how}: {renamed:?}");
-
-        drop(changing);
-        assert_eq!(alice.rename("/order", "/decoy", false).await, Ok(()), "{how}");
-    }
-}
-
-#[tokio::test]
-async fn upload_cannot_be_changed_while_another_file_is_taking_its_name() {
+async fn change_that_was_allowed_does_not_reach_a_file_that_has_been_handed_over() {
     let inbox = Inbox::new();
     let alice = &inbox.alice;
     inbox.grant_rename();
 
+    alice.upload("/order", b"1").await.unwrap();
+    inbox.leave(Departure::Logout).await;
     alice.upload("/decoy", b"1").await.unwrap();
-    let file = alice.open("/decoy", &resuming()).await.unwrap();
-    file.write_at(1, Bytes::from("2")).await.unwrap();
 
+    // The change has been authorized, and has not reached the storage yet.
     let decoy = path("/decoy");
-    let mut renaming = alice.vfs.context(&alice.session);
-    renaming.declare_rename(&path("/order"), &decoy).await.unwrap();
+    let mut changing = alice.vfs.context(&alice.session);
+    let allowance = changing.allow(Purpose::Change, &decoy).await.unwrap();
 
-    assert!(alice.vfs.remove(&alice.session, &decoy).await.is_err());
-    assert!(alice.rename("/decoy", "/decoy.tmp", false).await.is_err());
-    assert!(file.commit().await.is_err());
-    assert_eq!(inbox.fixture.read_file("decoy").unwrap(), b"1");
+    let other = inbox.other_node("alice");
+    other.remove("/decoy").await.unwrap();
+    other.rename("/order", "/decoy", false).await.unwrap();
 
-    drop(renaming);
-    assert_eq!(alice.vfs.remove(&alice.session, &decoy).await, Ok(()));
+    let removed = Vfs::remove_file(&changing, &decoy, allowance.version()).await;
+    assert_eq!(removed, Err(VfsError::Denied(Operation::Delete)));
+    assert_eq!(inbox.content("/decoy").await.unwrap(), b"1");
+}
+
+#[tokio::test]
+async fn published_file_cannot_be_changed_by_a_sender_that_could_swap_it() {
+    let inbox = Inbox::with_transfer(AfterDelivery::Keep);
+    inbox.grant_rename();
+
+    inbox.alice.upload("/a", b"1").await.unwrap();
+    assert_eq!(inbox.alice.remove("/a").await, Err(VfsError::Denied(Operation::Delete)));
 }
 
 #[tokio::test]
@@ -436,14 +328,14 @@ async fn placeholder_is_replaced_by_its_content_or_removed_with_it() {
     };
 
     reserving.upload("/a", b"").await.unwrap();
-    inbox.leave(Departure::Logout);
-    inbox.wait(60);
+    inbox.leave(Departure::Logout).await;
+    inbox.wait(60).await;
     alice.upload("/a", b"content").await.unwrap();
-    assert_eq!(inbox.fixture.read_file("a").unwrap(), b"content");
+    assert_eq!(inbox.content("/a").await.unwrap(), b"content");
 
     reserving.upload("/b", b"").await.unwrap();
     alice.start_upload("/b", b"cont").await.abort().await;
-    assert_eq!(inbox.fixture.read_file("b"), None);
+    assert_eq!(inbox.content("/b").await, None);
 }
 
 #[tokio::test]
@@ -459,16 +351,16 @@ async fn transfers_learn_of_each_step_of_the_sender() {
     inbox.alice.upload("/a", b"1").await.unwrap();
     assert_eq!(due(), 30);
 
-    inbox.wait(10);
+    inbox.wait(10).await;
     let retry = inbox.alice.start_upload("/a", b"1").await;
     assert_eq!(due(), 40);
 
     retry.commit().await.unwrap();
-    inbox.leave(Departure::Logout);
+    inbox.leave(Departure::Logout).await;
     assert_eq!(due(), 15);
 
     inbox.alice.upload("/b.guid", b"1").await.unwrap();
-    inbox.wait(9);
+    inbox.wait(9).await;
     inbox.alice.rename("/b.guid", "/b", false).await.unwrap();
     assert_eq!(due(), 24);
 }

@@ -1,12 +1,13 @@
 //! Tests of staged, interrupted and resumed uploads.
 
 mod conditions;
-mod contention;
 mod handles;
 mod handover;
+mod inbox;
 mod inspection;
 mod mixed;
 mod partial;
+mod records;
 mod renamed;
 mod resumable;
 mod resume;

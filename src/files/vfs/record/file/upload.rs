@@ -1,0 +1,377 @@
+//! Closes an upload to a folder that a transfer empties: stores its content under its ID, and then commits its record.
+
+use std::sync::Arc;
+
+use argosy_events::tracking::Tracking;
+use argosy_model::catalog::tables::file_records::{FileRecord, RecordChange, RecordId, Stage};
+use argosy_model::path::VirtualPath;
+use argosy_storage::names::ContentName;
+use argosy_storage::{
+    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenOptions, OpenResult, Precondition,
+    Published, Request, WritableFile,
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::VfsError;
+use crate::context::OpContext;
+use crate::record::layer::{RecordLayer, Unpublished, place_of};
+use crate::record::stray::ARCHIVE_DELAY;
+use crate::record::table::{Known, MAX_ATTEMPTS, contended};
+
+/// An upload whose commit takes the records into account.
+pub(in crate::record) struct Upload {
+    layer: RecordLayer,
+    request: Request,
+    file: Arc<dyn WritableFile>,
+    opened: OpenResult,
+    is_exclusive: bool,
+    precondition: Mutex<Option<Precondition>>,
+}
+
+/// What a commit has found out before it stores the content.
+struct Closing {
+    location: Location,
+    tracking: Option<Tracking>,
+    /// The sender's own file that has the name so far.
+    replaced: Option<Unpublished>,
+    has_precondition: bool,
+}
+
+impl Upload {
+    pub async fn start(
+        layer: &RecordLayer,
+        request: &Request,
+        options: &OpenOptions,
+        file: Arc<dyn WritableFile>,
+        opened: OpenResult,
+    ) -> Arc<dyn WritableFile> {
+        let upload = Self {
+            layer: layer.clone(),
+            request: request.clone(),
+            file,
+            opened,
+            is_exclusive: options.create && options.exclusive,
+            precondition: Mutex::default(),
+        };
+
+        // A bucket needs the name before the first part of a large file.
+        let content_name = upload.content_name(&upload.opened.location, None);
+        upload.file.store_as(content_name).await;
+        Arc::new(upload)
+    }
+
+    /// Returns the client, if its upload to `location` can wait under an ID.
+    fn sender(&self, location: &Location) -> Option<&OpContext> {
+        let client = self.layer.client.as_deref()?;
+        let records = &self.layer.vfs.records;
+
+        let can_wait = location.path == location.mounted.path
+            && client.records_arrivals
+            && !client.finishes_at_once()
+            && self.layer.is_on_route(&location.mounted)
+            && records.can_commit()
+            && records.shared().has_room_for(client.sender_id()?)
+            && !(self.layer.vfs.view)().operational.may_be_copy();
+        can_wait.then_some(client)
+    }
+
+    fn content_name(&self, location: &Location, tracking: Option<&Tracking>) -> Option<Bytes> {
+        let sender = self.sender(location)?;
+        let id = match tracking {
+            Some(tracking) => tracking.id.clone(),
+            None => sender.new_record_id()?,
+        };
+
+        let name = ContentName {
+            id: &id,
+            sender: sender.sender_id()?,
+            name: location.path.file_name()?,
+        };
+        let name = name.to_bytes();
+        let mounted = &location.mounted;
+        let fits = |folder: Option<VirtualPath>| folder.is_some_and(|folder| folder.join(&name).is_ok());
+        (fits(mounted.path.parent()) && fits(place_of(mounted).path.parent())).then(|| name.into())
+    }
+
+    /// Returns whether a file that has got the name by now may be replaced.
+    fn may_replace(&self, location: &Location) -> Result<bool, VfsError> {
+        Ok(self.request.caller.authorize_publish(location)? && !self.is_exclusive)
+    }
+
+    /// Returns the request for the file that has the name `location`, which is not this upload.
+    fn request_for(&self, location: &Location) -> Request {
+        let mut request = self.request.clone();
+        request.mounted = location.mounted.clone();
+        request.caller.client = None;
+        request
+    }
+
+    /// Decides whether the file may have its name, and tells the storage how to store it.
+    async fn prepare(&self) -> Result<Closing, VfsError> {
+        let location = self.file.current_location();
+        let location = location.unwrap_or_else(|| self.opened.location.clone());
+        let client = self.layer.client.as_deref();
+        let tracking = client.and_then(OpContext::take_closing_tracking);
+        let mut precondition = self.precondition.lock().take();
+        let has_precondition = precondition.is_some();
+
+        let mut content_name = self.content_name(&location, tracking.as_ref());
+        let mut replaced = self.layer.find(&self.request_for(&location)).await?;
+
+        if let Some(existing) = &replaced {
+            client.inspect(|client| client.check_allowance(&existing.attributes));
+            let is_accepted = precondition
+                .take()
+                .is_none_or(|accepts| accepts(Some(&existing.attributes)));
+            if !is_accepted || !self.may_replace(&location)? {
+                return Err(VfsError::Exists);
+            }
+
+            if content_name.is_none() || !self.layer.is_open_to_client(existing) {
+                // A change that depends on the file is made again for the published one.
+                self.layer.settle(&location.mounted).await?;
+                if has_precondition {
+                    return Err(VfsError::Exists);
+                }
+                replaced = None;
+            }
+        } else if !self.is_awaited(&location).await? {
+            content_name = None;
+        }
+
+        if let Some(precondition) = precondition {
+            self.file.set_precondition(precondition)?;
+        }
+        self.file.store_as(content_name).await;
+        Ok(Closing {
+            location,
+            tracking,
+            replaced,
+            has_precondition,
+        })
+    }
+
+    /// Returns whether a transfer is going to take the file, under this name or its final one.
+    async fn is_awaited(&self, location: &Location) -> Result<bool, VfsError> {
+        let Some(client) = &self.layer.client else {
+            return Ok(false);
+        };
+        let size = self.file.attributes().await?.size;
+        let pending = client.pending_transfers(Some(place_of(&location.mounted)), Some(size));
+        Ok(!pending.is_empty() || client.is_temporary_name(&location.path))
+    }
+
+    /// Gives the content that the storage has just `stored` its name: through a record, or else by publishing it.
+    async fn name(&self, closing: &Closing, stored: &mut Published, content_name: &[u8]) -> Result<(), VfsError> {
+        let started = Instant::now();
+        let place = place_of(&closing.location.mounted);
+        let content = place.path.parent().unwrap_or_default().join(content_name);
+        let content = content.map_err(|_| contended())?;
+
+        let stage = Stage::Open {
+            content: content.clone(),
+        };
+        let client = self.layer.client.as_deref().ok_or_else(contended)?;
+        let record = client.new_record(&closing.location, &stored.attributes, stage, closing.tracking.clone());
+        let id = ContentName::parse(content_name).ok_or_else(contended)?.id.to_owned();
+
+        let storage = self.layer.vfs.stored(&place.storage)?;
+        match self.add(&id, record.ok_or_else(contended)?, closing).await {
+            Ok(true) => {
+                // A node that was paused may find that its content has been archived for lack of a record.
+                if started.elapsed() > ARCHIVE_DELAY / 2 && storage.find(&content).await?.is_none() {
+                    return Err(contended());
+                }
+                stored.replaced_size = closing.replaced.as_ref().map(|file| file.attributes.size);
+                return Ok(());
+            }
+            // The record may yet replace the earlier file, so the content stays.
+            Err(error) if closing.replaced.is_some() => return Err(error),
+            Ok(false) | Err(_) => {}
+        }
+
+        let publish = async {
+            let may_replace = || Ok::<_, VfsError>(!closing.has_precondition && self.may_replace(&closing.location)?);
+            if self.layer.vfs.records.unpublished_at(&place).is_some() {
+                if !may_replace()? {
+                    return Err(VfsError::Exists);
+                }
+                self.layer.settle(&closing.location.mounted).await?;
+            }
+
+            let replaced = if may_replace()? {
+                storage.find(&place.path).await?
+            } else {
+                None
+            };
+            storage.rename(&content, &place.path, replaced.is_some()).await?;
+            Ok(replaced.map(|replaced| replaced.size))
+        };
+
+        match publish.await {
+            Ok(replaced_size) => stored.replaced_size = replaced_size,
+            Err(VfsError::Exists) => return storage.remove(&content).await.and(Err(VfsError::Exists)),
+            Err(error) => return Err(error),
+        }
+        stored.content_name = None;
+        Ok(())
+    }
+
+    /// Commits the record of the upload. Returns `false` if another file has the name, or if there is no room.
+    async fn add(&self, id: &RecordId, record: FileRecord, closing: &Closing) -> Result<bool, VfsError> {
+        let records = &self.layer.vfs.records;
+        let addition = RecordChange {
+            id: id.clone(),
+            expected: None,
+            record: Some(record),
+        };
+
+        for _ in 0..MAX_ATTEMPTS {
+            let earlier = closing.replaced.as_ref().and_then(|file| records.get(&file.known.id));
+            let earlier = earlier.filter(|known| {
+                let is_in_place = known.record.place == place_of(&closing.location.mounted);
+                is_in_place && matches!(known.record.stage, Stage::Open { .. })
+            });
+
+            let mut changes = Vec::from_iter(earlier.as_ref().map(Known::withdrawal));
+            changes.push(addition.clone());
+            if records.commit(changes).await? {
+                return Ok(true);
+            }
+
+            // A listing may have found the content, and given it a record.
+            if let Some(adopted) = records.get(id) {
+                return Ok(!matches!(adopted.record.stage, Stage::Unacknowledged { .. }));
+            }
+            if earlier.is_none() {
+                break;
+            }
+        }
+        Ok(false)
+    }
+}
+
+#[async_trait]
+impl File for Upload {
+    fn open_result(&self) -> &OpenResult {
+        &self.opened
+    }
+
+    fn current_location(&self) -> Option<Location> {
+        self.file.current_location()
+    }
+
+    fn state(&self) -> FileState {
+        self.file.state()
+    }
+
+    async fn attributes(&self) -> Result<Attributes, VfsError> {
+        self.file.attributes().await
+    }
+
+    async fn orphaned_bytes(&self) -> u64 {
+        self.file.orphaned_bytes().await
+    }
+
+    async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, VfsError> {
+        self.file.read_at(offset, length).await
+    }
+
+    async fn read_bulk(&self, offset: u64, length: usize) -> Result<Chunk, VfsError> {
+        self.file.read_bulk(offset, length).await
+    }
+
+    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
+        self.file.set_attributes(change).await
+    }
+
+    async fn properties(&self) -> Result<Bytes, VfsError> {
+        self.file.properties().await
+    }
+}
+
+#[async_trait]
+impl WritableFile for Upload {
+    async fn commit(&self) -> Result<Committed, VfsError> {
+        if self.file.state() != FileState::Staged || self.file.failure().is_some() {
+            self.file.store_as(None).await;
+            return self.file.commit().await;
+        }
+
+        let closing = match self.prepare().await {
+            Ok(closing) => closing,
+            Err(error) => {
+                self.file.fail(&error);
+                let keep = self.request.mounted.storage.spec.keep_partial_uploads;
+                self.file.release(keep).await;
+                return Err(error);
+            }
+        };
+
+        let mut committed = self.file.commit().await?;
+        if let Committed::Published(stored) = &mut committed
+            && let Some(content_name) = stored.content_name.clone()
+        {
+            self.name(&closing, stored, &content_name).await?;
+        }
+        Ok(committed)
+    }
+
+    fn set_precondition(&self, precondition: Precondition) -> Result<(), VfsError> {
+        self.precondition.lock().get_or_insert(precondition);
+        Ok(())
+    }
+
+    async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, VfsError> {
+        self.file.read_resumed(offset, length).await
+    }
+
+    async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), VfsError> {
+        self.file.write_at(offset, data).await
+    }
+
+    async fn copy_from(
+        &self,
+        source: &dyn File,
+        source_offset: u64,
+        offset: u64,
+        length: u64,
+    ) -> Result<Option<u64>, VfsError> {
+        self.file.copy_from(source, source_offset, offset, length).await
+    }
+
+    async fn resume_at(&self, size: u64) -> Result<(), VfsError> {
+        self.file.resume_at(size).await
+    }
+
+    async fn expect_size(&self, size: u64) -> Result<(), VfsError> {
+        self.file.expect_size(size).await
+    }
+
+    async fn sync(&self) -> Result<(), VfsError> {
+        self.file.sync().await
+    }
+
+    fn fail(&self, error: &VfsError) {
+        self.file.fail(error);
+    }
+
+    fn failure(&self) -> Option<VfsError> {
+        self.file.failure()
+    }
+
+    async fn set_properties(&self, value: Bytes) -> Result<(), VfsError> {
+        self.file.set_properties(value).await
+    }
+
+    async fn seal(&self) -> Result<Option<Attributes>, VfsError> {
+        self.file.seal().await
+    }
+
+    async fn release(&self, keep: bool) {
+        self.file.release(keep).await;
+    }
+}

@@ -1,0 +1,155 @@
+//! Says where a file waits for its sender, and for how long.
+
+use std::time::Duration;
+
+use argosy_model::catalog::folders::{Relation, Role};
+use argosy_model::catalog::tables::file_records::{FileRecord, Progress};
+use argosy_model::catalog::{AfterDelivery, StoragePath, Transfer, TransferMode, TransferSource, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use serde::{Deserialize, Serialize};
+
+use crate::Inner;
+
+/// How long before a transfer takes a file it is handed over, so that it is published in time.
+const PUBLICATION_TIME: Duration = Duration::from_secs(1);
+
+/// Receives the storage of a file that has arrived, and again whenever its [`Handover`] changes. It must not block.
+pub type ArrivalHook = Box<dyn Fn(&Name, FileArrival) + Send + Sync>;
+
+/// A complete file that has appeared on a storage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileArrival {
+    /// Its path on the storage.
+    pub path: VirtualPath,
+    /// `None` if no client is involved, as when a transfer has published the file.
+    pub handover: Option<Handover>,
+}
+
+impl From<VirtualPath> for FileArrival {
+    /// Describes a file that no client is working on.
+    fn from(path: VirtualPath) -> Self {
+        Self { path, handover: None }
+    }
+}
+
+/// How far a sender is with its file. Of two values for one path, the greater one is the later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Handover {
+    /// When the file got its name. It is compared first, so that using an earlier file has no effect on a later one.
+    pub arrived: UnixMillis,
+    /// When the sender last used the file.
+    pub used: UnixMillis,
+    /// Whether the file is there. Otherwise it has been removed, or has got another name.
+    pub is_present: bool,
+    /// When the sender renamed the file or left.
+    pub finished: Option<UnixMillis>,
+    /// The size of the file in bytes.
+    pub size: u64,
+}
+
+impl Handover {
+    /// Describes a file that has arrived `now`, and whose sender is still connected.
+    pub fn new(size: u64, now: UnixMillis) -> Self {
+        Self {
+            arrived: now,
+            used: now,
+            is_present: true,
+            finished: None,
+            size,
+        }
+    }
+
+    /// Returns when a transfer with this `source` takes the file.
+    pub fn due(&self, source: &TransferSource) -> UnixMillis {
+        // The marker says when the sender is done.
+        if source.marker.is_some() {
+            return self.arrived;
+        }
+
+        let quiet = self.used + source.stable_for.0;
+        match self.finished {
+            Some(finished) => quiet.min(finished + source.linger.0),
+            None => quiet,
+        }
+    }
+}
+
+impl From<Progress> for Handover {
+    fn from(progress: Progress) -> Self {
+        Self {
+            arrived: progress.named,
+            used: progress.used,
+            is_present: true,
+            finished: progress.finished,
+            size: progress.size,
+        }
+    }
+}
+
+/// Returns whether a transfer empties `folder`, and every transfer that reads it waits for the senders of its files.
+pub(super) fn is_emptied(view: &View, folder: &StoragePath) -> bool {
+    if view.transfers.is_empty() {
+        return false;
+    }
+
+    let reads_folder = |transfer: &&Transfer| {
+        let source = &transfer.source;
+        let is_deep_enough = source.recursive || source.path.components().count() == folder.path.components().count();
+        transfer.mode != TransferMode::Retention
+            && source.storage == folder.storage
+            && folder.path.is_within(&source.fixed_path())
+            && is_deep_enough
+    };
+    let users = view.folder_users(folder, Relation::CONTAINING, &[Role::Source]);
+    let transfers = users.filter_map(|user| view.transfers.get(&user.key.name));
+    let readers = Vec::from_iter(transfers.map(|transfer| &transfer.spec).filter(reads_folder));
+
+    let empties = |transfer: &&Transfer| matches!(transfer.after, AfterDelivery::Delete | AfterDelivery::Archive);
+    let waits =
+        |transfer: &&Transfer| transfer.source.marker.is_none() && transfer.source.stable_for.0 > PUBLICATION_TIME;
+    readers.iter().any(empties) && readers.iter().all(waits)
+}
+
+/// Returns the folder that contains `place`.
+pub(super) fn folder_of(place: &StoragePath) -> StoragePath {
+    StoragePath::new(&place.storage, &place.path.parent().unwrap_or_default())
+}
+
+impl Inner {
+    /// Returns when the file of `record` is handed over at the latest, or `None` if no transfer selects it.
+    pub(crate) fn handover_time(&self, record: &FileRecord) -> Option<UnixMillis> {
+        let view = (self.view)();
+        let find = self.hooks.pending_transfers?;
+        let pending = find(&view, &record.place, record.progress.size, self.clock.now());
+
+        let handover = Handover::from(record.progress);
+        let transfers = pending
+            .iter()
+            .filter_map(|pending| view.transfers.get(&pending.transfer));
+        let due = transfers.map(|transfer| handover.due(&transfer.spec.source)).min()?;
+        Some(due - PUBLICATION_TIME)
+    }
+
+    pub(crate) fn announce_arrival(&self, storage: &Name, arrival: FileArrival) {
+        if let Some(hook) = self.hooks.arrival_hook.as_ref() {
+            hook(storage, arrival);
+        }
+    }
+
+    pub(crate) fn announce_handover(&self, place: &StoragePath, handover: Handover) {
+        let arrival = FileArrival {
+            path: place.path.clone(),
+            handover: Some(handover),
+        };
+        self.announce_arrival(&place.storage, arrival);
+    }
+
+    /// Tells the transfers how far the sender of a file is, if the file has arrived.
+    pub(super) fn announce_progress(&self, record: &FileRecord) {
+        if record.progress.has_arrived {
+            self.announce_handover(&record.place, record.progress.into());
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Lists the files that are stored under their IDs under their names.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::tables::file_records::{RecordId, Stage};
+use argosy_storage::names::ContentName;
+use argosy_storage::{Backend, Entry, FileType, Folder, Request};
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use crate::{Inner, VfsError};
+
+/// An open folder. A file that is published meanwhile appears once.
+pub(super) struct Listing {
+    vfs: Arc<Inner>,
+    backend: Arc<dyn Backend>,
+    request: Request,
+    place: StoragePath,
+    folder: Box<dyn Folder>,
+    /// The names of the files that were unpublished when the folder was opened.
+    names: HashMap<RecordId, Bytes>,
+    recorded: BTreeSet<Bytes>,
+    /// Those of them that have not been listed yet.
+    unlisted: BTreeSet<Bytes>,
+}
+
+impl Listing {
+    pub async fn open(
+        vfs: Arc<Inner>,
+        backend: Arc<dyn Backend>,
+        request: &Request,
+        place: StoragePath,
+    ) -> Result<Self, VfsError> {
+        let records = vfs.records.shared();
+        let mut names = HashMap::new();
+        for (id, record) in records.in_folder(&place) {
+            if record.stage.unpublished().is_some() {
+                let name = record.place.path.file_name().unwrap_or_default();
+                names.insert(id.clone(), Bytes::copy_from_slice(name));
+            }
+        }
+
+        let recorded = BTreeSet::from_iter(names.values().cloned());
+        Ok(Self {
+            folder: backend.list(request).await?,
+            vfs,
+            backend,
+            request: request.clone(),
+            place,
+            names,
+            unlisted: recorded.clone(),
+            recorded,
+        })
+    }
+
+    /// Returns what the caller sees of a stored entry, if anything.
+    fn present(&mut self, mut entry: Entry) -> Option<Entry> {
+        if let Some(content) = ContentName::parse(&entry.name) {
+            let Some(name) = self.names.get(content.id) else {
+                self.note_if_stray(&entry.name, content.id);
+                return None;
+            };
+            entry.name = name.clone();
+        }
+
+        if !self.recorded.contains(&entry.name) {
+            return Some(entry);
+        }
+        (entry.attributes.file_type != FileType::Partial && self.unlisted.remove(&entry.name)).then_some(entry)
+    }
+
+    fn note_if_stray(&self, name: &[u8], id: &str) {
+        let records = self.vfs.records.shared();
+        if records
+            .rows()
+            .get(id)
+            .is_none_or(|record| record.stage == Stage::Missing)
+            && let Ok(path) = self.place.path.join(name)
+        {
+            let content = StoragePath::new(&self.place.storage, &path);
+            self.vfs.records.strays.note(content, self.vfs.clock.now());
+        }
+    }
+
+    /// Looks up a file that the listing has missed under both of its names, because it was being published.
+    async fn next_missed(&mut self) -> Result<Option<Entry>, VfsError> {
+        while let Some(name) = self.unlisted.pop_first() {
+            let mut request = self.request.clone();
+            request.mounted.path = request.mounted.path.join(&name).unwrap_or_default();
+
+            match self.backend.stat(&request, false).await {
+                Ok(attributes) if attributes.file_type == FileType::File => {
+                    return Ok(Some(Entry { name, attributes }));
+                }
+                Ok(_) | Err(VfsError::NotFound) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[async_trait]
+impl Folder for Listing {
+    async fn next(&mut self, max: usize) -> Result<Vec<Entry>, VfsError> {
+        loop {
+            let stored = self.folder.next(max).await?;
+            if stored.is_empty() {
+                return self.next_missed().await.map(Vec::from_iter);
+            }
+
+            let entries = Vec::from_iter(stored.into_iter().filter_map(|entry| self.present(entry)));
+            if !entries.is_empty() {
+                return Ok(entries);
+            }
+        }
+    }
+
+    fn unusable_names(&self) -> &[Bytes] {
+        self.folder.unusable_names()
+    }
+}

@@ -1,0 +1,91 @@
+//! The record of an upload, from its close until a transfer has taken it.
+//!
+//! In a folder that a transfer empties, an upload is stored under its ID, and is in that folder through its record. So its
+//! sender renames, repeats or withdraws it with one compare-and-set, which cannot overtake the handover.
+//!
+//! ```text
+//! Open --> HandedOver --> Published --> (the record ends)
+//!   '----> Withdrawn  --> (the content is deleted)
+//! ```
+//!
+//! Elsewhere, and without a quorum, an upload is published at its close. Its record then only says whose it is.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `table` | Reads and changes the records |
+//! | `handover` | Says where a file waits for its sender, and for how long |
+//! | `layer`, `listing`, `file` | Show a file that is stored under its ID in its folder |
+//! | `sender` | Records how far a sender is, and tells the transfers |
+//! | `publish` | Takes the next step of one record |
+//! | `stray` | Gives a record to content that has none |
+//! | `worker` | Takes the steps that are due |
+
+mod file;
+pub(crate) mod handover;
+pub(crate) mod layer;
+mod listing;
+mod publish;
+mod sender;
+mod stray;
+pub(crate) mod table;
+mod worker;
+
+use argosy_events::tracking::{FileCopy, LocationRole, Placement, Tracking};
+use argosy_model::catalog::Storage;
+use argosy_model::catalog::tables::file_records::{FileRecord, StoredVersion};
+use argosy_storage::{Attributes, FileVersion};
+
+pub use self::sender::Departure;
+
+/// Returns whether two versions on `storage` have the same content, although the file may have been renamed in between.
+pub(crate) fn is_same_file(storage: &Storage, mut left: FileVersion, right: FileVersion) -> bool {
+    // A rename in a bucket changes the time. There, the identity follows from the content.
+    if !storage.capabilities().file_ids && left.identity != 0 {
+        left.modified = right.modified;
+    }
+    left == right
+}
+
+/// Returns whether the file with `version`, which was found at the place of `record`, is the one that it describes.
+fn describes(record: &FileRecord, storage: &Storage, version: FileVersion) -> bool {
+    let Some(StoredVersion { modified, identity }) = record.version else {
+        return false;
+    };
+    let mut recorded = FileVersion {
+        size: record.progress.size,
+        modified,
+        identity,
+    };
+
+    // As long as the content exists, no other file gets its inode number. So a time that is set needs no commit.
+    if record.stage.unpublished().is_some() {
+        recorded.modified = version.modified;
+    }
+    is_same_file(storage, recorded, version)
+}
+
+fn stored_version(file: &Attributes) -> StoredVersion {
+    let FileVersion { modified, identity, .. } = FileVersion::of(file);
+    StoredVersion { modified, identity }
+}
+
+/// Returns the identity that the events about the file carry, and since when it has its name.
+pub(crate) fn placement_of(record: &FileRecord) -> Option<Placement> {
+    let tracking = Tracking {
+        id: record.tracking_id.clone()?,
+        sender: Some(record.sender.clone()),
+        sender_id: Some(record.sender_id),
+    };
+    let copy = FileCopy {
+        location: record.place.clone(),
+        role: LocationRole::Uploaded,
+        size: record.progress.size,
+        since: record.progress.named,
+    };
+
+    Some(Placement {
+        tracking,
+        copy,
+        renamed_from: None,
+    })
+}

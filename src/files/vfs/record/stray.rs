@@ -1,0 +1,138 @@
+//! Gives a record to content that a listing has found without one. No content is deleted for lack of a record.
+//!
+//! If a restore may have lost the record, the file is published. Otherwise its node has failed before it could acknowledge
+//! the upload. The sender then repeats that, so the content is archived.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_events::tracking::Tracking;
+use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::tables::file_records::{FileRecord, Progress, RecordChange, Stage};
+use argosy_model::clock::UnixMillis;
+use argosy_storage::FileType;
+use argosy_storage::names::ContentName;
+use argosy_util::error::Explain;
+use parking_lot::Mutex;
+
+use super::stored_version;
+use crate::{Inner, VfsError};
+
+/// How long content is left to the node that has stored it, before it is published.
+const PUBLICATION_DELAY: Duration = Duration::from_secs(15);
+/// The same before it is archived.
+pub(super) const ARCHIVE_DELAY: Duration = Duration::from_secs(600);
+/// Maximum number of strays that a node remembers. Later listings find the others.
+const MAX_STRAYS: usize = 10_000;
+
+/// The content without a record that this node has seen, and since when.
+#[derive(Default)]
+pub(super) struct Strays(Mutex<BTreeMap<StoragePath, UnixMillis>>);
+
+impl Strays {
+    pub fn note(&self, content: StoragePath, now: UnixMillis) {
+        let mut strays = self.0.lock();
+        if strays.len() < MAX_STRAYS {
+            strays.entry(content).or_insert(now);
+        }
+    }
+}
+
+impl Inner {
+    /// Takes the strays that have waited for long enough.
+    pub(super) fn take_due_strays(&self) -> Vec<StoragePath> {
+        let records = self.records.shared();
+        let now = self.clock.now();
+
+        let is_due = |content: &StoragePath, seen: &mut UnixMillis| {
+            let name = ContentName::parse(content.path.file_name().unwrap_or_default());
+            let is_acknowledged = name.is_some_and(|name| {
+                let stored = Tracking::time_of(name.id).unwrap_or(now);
+                records.rows().contains_key(name.id) || records.may_have_lost(stored)
+            });
+            *seen
+                + if is_acknowledged {
+                    PUBLICATION_DELAY
+                } else {
+                    ARCHIVE_DELAY
+                }
+                <= now
+        };
+        let mut strays = self.records.strays.0.lock();
+        Vec::from_iter(strays.extract_if(.., is_due).map(|(content, _)| content))
+    }
+
+    /// Gives `content` a record, unless it has one by now. After a failure, the next listing finds it again.
+    pub(super) async fn adopt(self: &Arc<Self>, content: &StoragePath) -> Result<(), VfsError> {
+        let Some(name) = ContentName::parse(content.path.file_name().unwrap_or_default()) else {
+            return Ok(());
+        };
+        if !self.records.catch_up().await {
+            return Ok(());
+        }
+
+        let records = self.records.shared();
+        let earlier = records.rows().get(name.id);
+        if earlier.is_some_and(|record| record.stage != Stage::Missing) {
+            return Ok(());
+        }
+        let found = self.stored(&content.storage)?.find(&content.path).await?;
+        let Some(file) = found.filter(|found| found.file_type == FileType::File) else {
+            return Ok(());
+        };
+
+        let file_name = earlier.and_then(|record| record.place.path.file_name());
+        let path = content.path.parent().unwrap_or_default();
+        let path = path.join(file_name.unwrap_or(name.name));
+        let path = path.map_err(|error| VfsError::InvalidName(error.explain()))?;
+
+        let mut record = match earlier {
+            Some(record) => FileRecord::clone(record),
+            None => self.reconstruct(name, StoragePath::new(&content.storage, &path), file.size),
+        };
+        record.place = StoragePath::new(&content.storage, &path);
+        record.version = Some(stored_version(&file));
+        record.node = self.node_id();
+
+        let content = content.path.clone();
+        record.stage = if earlier.is_some() || records.may_have_lost(record.progress.named) {
+            Stage::HandedOver { content }
+        } else {
+            Stage::Unacknowledged { content }
+        };
+
+        let change = RecordChange {
+            id: name.id.to_owned(),
+            expected: earlier.map(|record| record.revision),
+            record: Some(record),
+        };
+        self.records.commit(vec![change]).await.map(drop)
+    }
+
+    /// Returns as much of a record as the name of its content tells.
+    fn reconstruct(&self, name: ContentName<'_>, place: StoragePath, size: u64) -> FileRecord {
+        let view = (self.view)();
+        let sender = view.accounts.iter().find(|account| account.id == name.sender);
+        let stored = Tracking::time_of(name.id).unwrap_or_else(|| self.clock.now());
+
+        FileRecord {
+            place,
+            tracking_id: sender.as_ref().map(|_| name.id.to_owned()),
+            sender: sender.map(|account| account.name.to_string()).unwrap_or_default(),
+            sender_id: name.sender,
+            stage: Stage::Missing,
+            version: None,
+            progress: Progress {
+                size,
+                has_arrived: !view.settings().temporary_names.contains(name.name),
+                named: stored,
+                used: self.clock.now(),
+                finished: Some(stored),
+                connection: None,
+            },
+            node: self.node_id(),
+            revision: 0,
+        }
+    }
+}

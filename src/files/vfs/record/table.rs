@@ -1,0 +1,239 @@
+//! Reads and changes the records.
+//!
+//! They are replicated. While that is impossible, a node keeps the records of the files that it publishes to itself, so that
+//! their senders can finish them through this node.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use argosy_model::catalog::tables::file_records::{FileRecord, FileRecords, RecordChange, RecordId, Stage};
+use argosy_model::catalog::{OperationalOp, StoragePath};
+use argosy_model::clock::UnixMillis;
+use argosy_node::NodeHandle;
+use argosy_util::error::Message;
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::timeout;
+
+use super::stray::Strays;
+use crate::VfsError;
+use crate::commit_queue::{CommitOutcome, CommitQueue};
+
+/// The feature level from which records are replicated.
+const FEATURE_LEVEL: u32 = 2;
+/// How long an operation that also works without a quorum waits for one.
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a change is tried while others keep changing the record.
+pub(super) const MAX_ATTEMPTS: usize = 8;
+
+/// A record as it was read.
+#[derive(Debug, Clone)]
+pub(crate) struct Known {
+    pub id: RecordId,
+    pub record: Arc<FileRecord>,
+    /// Whether all nodes have it.
+    pub is_shared: bool,
+}
+
+impl Known {
+    /// Returns the change that replaces this version of the record with `record`.
+    pub(super) fn change_to(&self, record: Option<FileRecord>) -> RecordChange {
+        RecordChange {
+            id: self.id.clone(),
+            expected: Some(self.record.revision),
+            record,
+        }
+    }
+
+    /// Returns the change after which the content of an open file is deleted.
+    pub(super) fn withdrawal(&self) -> RecordChange {
+        let mut record = FileRecord::clone(&self.record);
+        if let Stage::Open { content } = record.stage {
+            record.stage = Stage::Withdrawn { content };
+        }
+        record.progress.connection = None;
+        self.change_to(Some(record))
+    }
+}
+
+/// A node's access to the records.
+pub(crate) struct Records {
+    /// `None` outside a cluster.
+    queue: Option<Arc<CommitQueue>>,
+    local: Mutex<FileRecords>,
+    /// The records whose next step this node is taking.
+    turns: Mutex<BTreeMap<RecordId, Weak<tokio::sync::Mutex<()>>>>,
+    pub(super) strays: Strays,
+}
+
+pub(super) fn no_quorum() -> VfsError {
+    VfsError::Busy(Message::hinted(
+        "the cluster has no quorum, which a change to this file needs",
+        "try again later",
+    ))
+}
+
+pub(super) fn contended() -> VfsError {
+    VfsError::Busy(Message::hinted("another request is changing this file", "try again"))
+}
+
+fn find_in(records: &FileRecords, id: &RecordId, is_shared: bool) -> Option<Known> {
+    Some(Known {
+        id: id.clone(),
+        record: records.rows().get(id)?.clone(),
+        is_shared,
+    })
+}
+
+impl Records {
+    pub fn new(node: Option<NodeHandle>) -> Self {
+        Self {
+            queue: node.map(CommitQueue::with_retries),
+            local: Mutex::default(),
+            turns: Mutex::default(),
+            strays: Strays::default(),
+        }
+    }
+
+    /// Returns the replicated records, as far as this node has applied them.
+    pub fn shared(&self) -> FileRecords {
+        let view = self.queue.as_ref().map(|queue| queue.node.view());
+        view.map(|view| view.operational.file_records.clone())
+            .unwrap_or_default()
+    }
+
+    /// Returns the records that only this node has.
+    pub(super) fn local(&self) -> FileRecords {
+        self.local.lock().clone()
+    }
+
+    fn usable_queue(&self) -> Option<&Arc<CommitQueue>> {
+        let queue = self.queue.as_ref();
+        queue.filter(|queue| queue.has_quorum() && queue.node.feature_level() >= FEATURE_LEVEL)
+    }
+
+    /// Returns whether a commit is worth trying.
+    pub fn can_commit(&self) -> bool {
+        self.usable_queue().is_some()
+    }
+
+    /// Waits until this node has the changes that any node has acknowledged. Returns `false` if that is not certain.
+    pub async fn catch_up(&self) -> bool {
+        match self.usable_queue() {
+            Some(queue) => queue.node.linearize(BRIEF_TIMEOUT).await.is_ok(),
+            None => false,
+        }
+    }
+
+    pub(super) fn get(&self, id: &RecordId) -> Option<Known> {
+        find_in(&self.local.lock(), id, false).or_else(|| find_in(&self.shared(), id, true))
+    }
+
+    /// Returns the latest record of a file with the name `place`. A published file may be gone since.
+    pub fn at(&self, place: &StoragePath) -> Option<Known> {
+        let at = |records: &FileRecords, is_shared| find_in(records, records.at(place)?.0, is_shared);
+        let candidates = [at(&self.shared(), true), at(&self.local.lock(), false)];
+
+        let rank = |known: &Known| (known.record.stage.unpublished().is_some(), known.record.progress.used);
+        candidates.into_iter().flatten().max_by_key(rank)
+    }
+
+    /// Returns the record of the file that has the name `place` and is stored under its ID.
+    pub fn unpublished_at(&self, place: &StoragePath) -> Option<Known> {
+        self.at(place)
+            .filter(|known| known.record.stage.unpublished().is_some())
+    }
+
+    /// Commits `changes` together. Returns `false` if they were rejected. After an error, their outcome is unknown.
+    pub(super) async fn commit(&self, changes: Vec<RecordChange>) -> Result<bool, VfsError> {
+        let queue = self.usable_queue().ok_or_else(no_quorum)?;
+        let operations = changes.into_iter().map(Box::new).map(OperationalOp::FileRecord);
+
+        match queue.commit(operations.collect()).await {
+            CommitOutcome::Applied => Ok(true),
+            CommitOutcome::Rejected => Ok(false),
+            CommitOutcome::Unknown => Err(no_quorum()),
+        }
+    }
+
+    /// Replaces the record `id` with what `change` makes of its current version, and returns that.
+    ///
+    /// Returns `None` if there is no such record, or if `change` does.
+    pub(super) async fn update(
+        &self,
+        id: &RecordId,
+        change: impl Fn(&FileRecord) -> Option<FileRecord>,
+    ) -> Result<Option<FileRecord>, VfsError> {
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(known) = self.get(id) else { return Ok(None) };
+            let Some(changed) = change(&known.record) else {
+                return Ok(None);
+            };
+
+            if !known.is_shared {
+                self.put_local(id, Some(changed.clone()));
+            } else if !self.commit(vec![known.change_to(Some(changed.clone()))]).await? {
+                continue;
+            }
+            return Ok(Some(changed));
+        }
+        Err(contended())
+    }
+
+    /// Stores the record of a published file, on this node alone if the cluster cannot take it now.
+    pub(super) async fn remember(&self, id: &RecordId, record: FileRecord) {
+        let share = async {
+            for _ in 0..MAX_ATTEMPTS {
+                let change = RecordChange {
+                    id: id.clone(),
+                    expected: self.shared().rows().get(id).map(|current| current.revision),
+                    record: Some(record.clone()),
+                };
+                let is_new = change.expected.is_none();
+
+                match self.commit(vec![change]).await {
+                    Ok(false) if !is_new => {}
+                    result => return result == Ok(true),
+                }
+            }
+            false
+        };
+
+        let is_shared = timeout(BRIEF_TIMEOUT, share).await.unwrap_or(false);
+        self.put_local(id, (!is_shared).then_some(record));
+    }
+
+    /// Starts to remove the record of a published file. One that stays matches no other file, and expires.
+    pub(super) fn forget(&self, known: &Known) {
+        self.put_local(&known.id, None);
+
+        if let Some(queue) = self.usable_queue().filter(|_| known.is_shared) {
+            let removal = OperationalOp::FileRecord(Box::new(known.change_to(None)));
+            drop(queue.commit(vec![removal]));
+        }
+    }
+
+    fn put_local(&self, id: &RecordId, record: Option<FileRecord>) {
+        let mut local = self.local.lock();
+        let change = RecordChange {
+            id: id.clone(),
+            expected: local.rows().get(id).map(|current| current.revision),
+            record,
+        };
+
+        // It fails only if the table is full, and the sender then has its grants.
+        let _ = local.apply(&change, 0, UnixMillis(0), &mut Vec::new());
+    }
+
+    /// Waits until nothing else on this node is taking a step of the record `id`.
+    pub(super) fn take_turn(&self, id: &RecordId) -> impl Future<Output = OwnedMutexGuard<()>> + use<> {
+        let mut turns = self.turns.lock();
+        turns.retain(|_, turn| turn.strong_count() > 0);
+
+        let slot = turns.entry(id.clone()).or_default();
+        let turn = slot.upgrade().unwrap_or_default();
+        *slot = Arc::downgrade(&turn);
+        turn.lock_owned()
+    }
+}
