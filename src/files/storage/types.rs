@@ -141,6 +141,8 @@ pub struct OpenOptions {
     /// Keep a new file where it can be [sealed](crate::WritableFile::seal) and read back before its commit. The caller does not
     /// write to a published file that it opens with this option.
     pub inspect: bool,
+    /// The file is probably going to be [stored under its ID](crate::WritableFile::store_as), so its name need not be claimed.
+    pub is_stored_by_id: bool,
 }
 
 impl OpenOptions {

@@ -195,21 +195,16 @@ def suspended(process):
 
 
 def check_stalled_node(deployment):
-    """A node stops in the middle of hiding a name, and both others restart. The name must stay blocked until it continues."""
-    def has_intents(count):
-        with deployment.sites.enter(0):
-            return f"\nargosy_name_intents {count}\n" in deployment.request("GET", "/metrics")[1].decode()
-
+    """A node stops in the middle of a removal, and both others restart. A handed-over file then gets that name."""
     partner = Partner(deployment, "stalled-node")
     stalling = partner.login(2)
     partner.hand_over(stalling, "order")
-    wait_until("earlier intents to end", lambda: has_intents(0))
+    stalling.upload("decoy", CONTENT)
 
-    problems = []
     with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as stall:
         with suspended(deployment.garage.processes[2]):
-            pool.submit(succeeds, lambda: stalling.rename("free", "free.tmp"))
-            wait_until("the node to declare its change", lambda: has_intents(1))
+            removal = pool.submit(succeeds, lambda: stalling.remove("decoy"))
+            concurrent.futures.wait([removal], timeout=1)
             stall.enter_context(suspended(deployment.processes[2]))
 
         for site in 0, 1:
@@ -217,17 +212,12 @@ def check_stalled_node(deployment):
             deployment.processes[site] = deployment.start_node(site)
 
         session = partner.login(0)
-        partner.hand_over(session, "other.1f3a")
-        session.rename("other.1f3a", "other")
-        if succeeds(lambda: session.rename("order", "free")):
-            problems.append("a handed-over file has got the name")
+        session.rename("decoy", "moved")
+        session.rename("order", "decoy")
 
-    wait_until("the node to end its change", lambda: has_intents(0))
-    if not succeeds(lambda: session.rename("order", "free")):
-        problems.append("the name was not released")
-
+    problems = ["the stalled removal has succeeded"] if removal.result() else []
     deployment.recover()
-    if partner.deliver() != {"free": CONTENT, "other": CONTENT}:
+    if partner.deliver() != {"decoy": CONTENT, "moved": CONTENT}:
         problems.append("wrong delivery")
     deployment.report("stalled-node", problems)
 

@@ -220,7 +220,7 @@ impl Trial<'_> {
             truncate: has('t'),
             exclusive: has('e'),
             inspect: has('i'),
-            mode: None,
+            ..OpenOptions::default()
         };
         let file = self.backend.open_for_writing(&self.at(name), &options).await?;
         self.files.borrow_mut().push(file.clone());

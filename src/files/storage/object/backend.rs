@@ -16,10 +16,9 @@ use super::limits::{MIN_READ_BYTES, TIME_RESOLUTION};
 use super::listing::Listing;
 use super::probe::remove_abandoned_markers;
 use super::rename::exists;
-use super::request::Claiming;
 use super::tree::Node;
 use super::upload::{KeyChange, Uploads};
-use super::{Notice, ObjectContext};
+use super::ObjectContext;
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, FileType, Folder,
     FolderDigest, Location, LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget,
@@ -243,7 +242,7 @@ impl Backend for ObjectBackend {
         parent?;
         client.check_reserve(0).await?;
         client
-            .create_marker(&client.key_of(mounted)?, Claiming::IfPossible)
+            .create_marker(&client.key_of(mounted)?)
             .await
             .map_err(exists)
     }
@@ -262,10 +261,10 @@ impl Backend for ObjectBackend {
             .await;
         client.keep_parent(&key).await?;
         if let Some(object) = namesake {
-            client.delete_if_unchanged(&object, Claiming::IfPossible).await?;
+            client.delete_if_unchanged(&object).await?;
         }
         let deleted = client.delete(&folder_prefix(&key)).await;
-        client.coordinator.broadcast(Notice::FolderRemoved).await;
+        client.coordinator.announce_folder_removal().await;
         Ok(deleted?)
     }
 
@@ -344,10 +343,10 @@ impl Backend for ObjectBackend {
                     self.check_empty(&to_key).await?;
                 }
                 let moved = client.rename_folder(&from_key, &to_key, target.is_some()).await;
-                client.coordinator.broadcast(Notice::FolderRemoved).await;
+                client.coordinator.announce_folder_removal().await;
                 moved?;
                 if let Some(object) = namesake {
-                    client.delete_if_unchanged(&object, Claiming::IfPossible).await?;
+                    client.delete_if_unchanged(&object).await?;
                 }
             }
         }

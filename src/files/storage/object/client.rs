@@ -30,7 +30,7 @@ use super::conditions::EarlyClaim;
 use super::garage::ReportError;
 use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, PAGE_KEYS, RETRY_TIMEOUT};
 use super::multipart::S3_MARK_HEADER;
-use super::request::{Claiming, Condition, RawRequest, RawResponse};
+use super::request::{Condition, RawRequest, RawResponse};
 use super::space::{Buffered, FreeSpace, SpaceError};
 use super::transport::Transport;
 use super::upload::transfer::temporary_name;
@@ -512,20 +512,19 @@ impl Client {
         let delete = RawRequest::new(Method::DELETE, &object.key).retry_for(Duration::ZERO);
         match self.send_deletion(object, delete).await {
             Ok(()) | Err(ObjectError::NotFound) => Ok(()),
-            Err(_) => self.delete_if_unchanged(object, Claiming::IfPossible).await.map(drop),
+            Err(_) => self.delete_if_unchanged(object).await.map(drop),
         }
     }
 
     /// Deletes `object` unless its key holds another version by now. Returns whether the key is free.
-    pub async fn delete_if_unchanged(&self, object: &ObjectVersion, claiming: Claiming) -> Result<bool, ObjectError> {
-        self.delete_with_claim(object, claiming, None).await
+    pub async fn delete_if_unchanged(&self, object: &ObjectVersion) -> Result<bool, ObjectError> {
+        self.delete_with_claim(object, None).await
     }
 
     /// Like [`delete_if_unchanged`](Self::delete_if_unchanged), for a caller that may have the claim already.
     pub async fn delete_with_claim(
         &self,
         object: &ObjectVersion,
-        claiming: Claiming,
         claim: Option<EarlyClaim>,
     ) -> Result<bool, ObjectError> {
         let modified = (!object.key.ends_with('/')).then_some(object.modified);
@@ -540,8 +539,7 @@ impl Client {
         };
 
         let mut request = RawRequest::new(Method::DELETE, &object.key)
-            .only_if(&version)
-            .claiming(claiming);
+            .only_if(&version);
         request.modified = modified;
         request.claim = claim;
 

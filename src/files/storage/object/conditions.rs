@@ -1,6 +1,6 @@
 //! Finds out whether a store enforces conditions, and enforces them through the cluster if it does not.
 //!
-//! A node then claims the key, looks it up and sends the change. The signature of the change expires before the claim
+//! A node then claims the key of every file that it changes, looks it up and sends the change. The signature of the change expires before the claim
 //! does. Both times are fixed before the claim is requested: that of the signature on the store's clock, and that of the
 //! claim in cluster time. So wherever the node or its request is delayed, the store refuses the change once the claim has
 //! ended. No claim is granted while these clocks differ by more than its margin covers.
@@ -25,23 +25,23 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
-use tokio::sync::MutexGuard;
 use tokio::time::sleep;
 
-use super::client::{Client, ObjectError, ObjectVersion, Provider, request_error};
+use super::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix, request_error};
 use super::coordinator::{KeyGuard, Purpose};
 use super::limits::{BRIEF_RETRY_TIMEOUT, MIN_RESPONSE_TIMEOUT, RETRY_TIMEOUT};
 use super::probe::marker_key;
 use super::repair::Staged;
-use super::request::{Claiming, Condition, RawRequest, RawResponse};
+use super::request::{Condition, RawRequest, RawResponse};
 use super::retry::{Failure, Retry};
+use super::upload::RECORD_FOLDER;
 use super::{ClaimError, garage};
 
 /// How long the signature of a change is valid. The time doubles whenever it was too short.
 const SIGNATURE_TTL: Duration = Duration::from_secs(5);
 const MAX_SIGNATURE_TTL: Duration = Duration::from_secs(20);
 /// How long a claim outlasts the signature, for the store to finish the change and for the skew between clocks.
-const CLAIM_MARGIN: Duration = Duration::from_secs(10);
+const CLAIM_MARGIN: Duration = Duration::from_secs(13);
 /// The dates of responses and signatures are in whole seconds.
 const DATE_ERROR: Duration = Duration::from_secs(2);
 /// Maximum number of claims for each [`Purpose`] that a node holds in the folders of one tenant.
@@ -61,6 +61,8 @@ pub struct EarlyClaim {
     guard: Arc<Mutex<Option<KeyGuard>>>,
     /// The time until which the store may accept the change.
     expires: UnixMillis,
+    /// Whether a lookup under the claim has found nothing at the key.
+    pub is_key_free: bool,
 }
 
 /// The claims with which the rename of a file starts. The copy and the deletion acquire those that are missing.
@@ -91,7 +93,7 @@ impl Client {
         Ok(())
     }
 
-    /// Fails if it is known that no change with a condition could succeed now.
+    /// Fails if it is known that no claim would be granted now, if the store needs them.
     pub async fn check_conditions_available(&self) -> Result<(), ObjectError> {
         self.check_clock()?;
         if !self.coordinator.cluster.has_quorum() && self.is_coordinated().await? {
@@ -176,6 +178,12 @@ impl Client {
         hex::encode(&sha256(format!("{}/{key}", self.bucket).as_bytes())[..16])
     }
 
+    /// Returns `false` for a change that no condition of another can depend on: that of data in the staging folder.
+    fn needs_claim(&self, request: &RawRequest) -> bool {
+        let is_in = |folder| request.key.starts_with(&folder_prefix(&self.staging_key(folder)));
+        request.condition != Condition::Any || !is_in("") || is_in(RECORD_FOLDER)
+    }
+
     fn begin<'a, 'b>(
         &'a self,
         request: &'a RawRequest,
@@ -192,15 +200,16 @@ impl Client {
             purpose: Purpose::Change,
             early_expiry: None,
             staged: None,
-            earlier_etag: None,
+            needs_claim: self.needs_claim(request),
+            is_key_free: false,
         };
-        change.guard.creation = request.vacancy.as_ref().map(|vacancy| vacancy.holder);
 
         if let Some(claim) = &request.claim
             && let Some(guard) = claim.guard.lock().take()
         {
             change.guard = guard;
             change.early_expiry = Some(claim.expires);
+            change.is_key_free = claim.is_key_free;
         }
 
         Ok(change)
@@ -208,9 +217,6 @@ impl Client {
 
     /// Makes one attempt to claim `key`.
     pub(super) async fn try_claim(&self, key: &str, purpose: Purpose) -> Option<EarlyClaim> {
-        if !self.coordinator.cluster.has_quorum() {
-            return None;
-        }
         let request = RawRequest::new(Method::HEAD, key);
         let mut change = self.begin(&request, None).ok()?;
         change.purpose = purpose;
@@ -218,7 +224,11 @@ impl Client {
         let expires = self.transport.store_time() + change.ttl;
         change.claim(now).await.ok()?;
         let guard = Arc::new(Mutex::new(Some(change.guard)));
-        Some(EarlyClaim { guard, expires })
+        Some(EarlyClaim {
+            guard,
+            expires,
+            is_key_free: false,
+        })
     }
 
     /// Waits for other renames of `source`. Requests the claims on both keys at the same time, which saves two commits.
@@ -228,7 +238,7 @@ impl Client {
         }
 
         // No file has this key, so two renames in opposite directions do not wait for each other.
-        let mut request = RawRequest::new(Method::HEAD, &format!("{source}\0")).claiming(Claiming::IfPossible);
+        let mut request = RawRequest::new(Method::HEAD, &format!("{source}\0"));
         let (rename, mut target, mut source) = tokio::join!(
             self.try_claim(&request.key, Purpose::Rename),
             self.try_claim(target, Purpose::Change),
@@ -292,20 +302,19 @@ struct Change<'a, 'b> {
     was_sent: bool,
     /// What the request writes, as an object in the staging folder.
     staged: Option<Staged>,
-    /// The entity tag that was at the key before the next copy, if that is known.
-    earlier_etag: Option<String>,
+    needs_claim: bool,
+    /// Whether the [`EarlyClaim`] has shown that nothing is at the key. That holds only for the first attempt.
+    is_key_free: bool,
 }
 
-impl<'a> Change<'a, '_> {
+impl Change<'_, '_> {
     async fn run(&mut self) -> Result<RawResponse, ObjectError> {
-        // A copy that gets a claim first finds out whether its key is free.
-        let mut may_stage = !self.request.is_copy() || self.request.claiming == Claiming::Never;
+        // A copy first finds out whether its key is free.
+        let mut may_stage = !self.request.is_copy() && !self.may_write_directly();
 
         loop {
-            if may_stage && self.needs_free_key() && self.hold_vacancy().await.is_none() {
-                let (staged, found) = tokio::join!(self.client.stage(self.request).boxed(), self.etag_at_key().boxed());
-                self.staged = Some(staged?);
-                self.earlier_etag = Some(found?);
+            if may_stage && self.needs_free_key() {
+                self.staged = Some(self.client.stage(self.request).boxed().await?);
             }
 
             let expires = self.wait_for_key().await?;
@@ -318,19 +327,14 @@ impl<'a> Change<'a, '_> {
                     .await?;
             }
 
-            let is_free_for_copy = is_absent && !self.guard.is_shared && self.request.is_copy();
-
-            // The vacancy is not held during the wait, because the holder of a claim may be waiting for it.
-            let vacancy = self.hold_vacancy().await;
-            if self.needs_free_key() && vacancy.is_none() && !is_free_for_copy {
+            let is_free = is_absent && self.request.is_copy() || self.may_write_directly();
+            if self.needs_free_key() && !is_free {
                 may_stage = true;
                 continue;
             }
 
-            let result = self.send(expires).boxed().await;
-            drop(vacancy);
-
-            let failure = match result {
+            self.is_key_free = false;
+            let failure = match self.send(expires).boxed().await {
                 Ok(response) if self.has_taken_effect(&response).await? => return Ok(response),
                 Ok(response) if self.has_written_key(expires).boxed().await? => return Ok(response),
                 Ok(_) => Failure::temporary(ObjectError::Request(Message::hinted(
@@ -352,16 +356,11 @@ impl<'a> Change<'a, '_> {
         is_unsafe && self.staged.is_none() && !self.request.is_repair
     }
 
-    async fn hold_vacancy(&self) -> Option<MutexGuard<'a, bool>> {
-        let request = self.request;
-
+    /// Returns whether the next attempt may send its body to the key.
+    fn may_write_directly(&self) -> bool {
         // A node that is paused within the body could finish it after its claim has ended. A copy has no body.
-        let is_long = request.body.content_length() > MAX_CONDITIONAL_BODY_BYTES;
-        if !self.needs_free_key() || self.retry.failures > 0 || is_long && request.condition != Condition::Any {
-            return None;
-        }
-
-        request.vacancy.as_ref()?.hold().await
+        let is_long = self.request.body.content_length() > MAX_CONDITIONAL_BODY_BYTES;
+        self.is_key_free && (!is_long || self.request.condition == Condition::Any)
     }
 
     /// Waits until the key may be changed, and returns the time until which the store may accept the change.
@@ -373,21 +372,12 @@ impl<'a> Change<'a, '_> {
             return Ok(expires);
         }
 
-        let claiming = self.request.claiming;
+        self.is_key_free = false;
         let mut failures = 0;
         loop {
             let now = self.client.transport.clock.now();
             let expires = self.client.transport.store_time() + self.ttl;
-            let result = if claiming == Claiming::Never || self.guard.is_shared {
-                self.guard.share(now)
-            } else {
-                match self.claim(now).await {
-                    Err(ClaimError::NoQuorum | ClaimError::ClockSkew) if claiming == Claiming::IfPossible => {
-                        self.guard.share(now)
-                    }
-                    result => result,
-                }
-            };
+            let result = if self.needs_claim { self.claim(now).await } else { Ok(()) };
 
             let is_final = matches!(result, Ok(()) | Err(ClaimError::NoQuorum | ClaimError::ClockSkew));
             if is_final || self.retry.remaining().is_zero() {
@@ -403,6 +393,9 @@ impl<'a> Change<'a, '_> {
         self.client.check_clock()?;
 
         let cluster = &self.client.coordinator.cluster;
+        if !cluster.has_quorum() {
+            return Err(ClaimError::NoQuorum);
+        }
         if let Some(tenant) = cluster.tenant_of(&self.client.bucket, &self.request.key) {
             self.guard.charge(tenant.as_str(), self.purpose, MAX_TENANT_CLAIMS)?;
         }
@@ -431,7 +424,11 @@ impl<'a> Change<'a, '_> {
     /// found nothing at the key.
     async fn check(&self) -> Result<bool, ObjectError> {
         let request = self.request;
-        let may_avoid_staging = request.is_copy() && self.needs_free_key() && !self.guard.is_shared;
+        if self.is_key_free && self.before.is_none() && !matches!(request.condition, Condition::Version(_)) {
+            return Ok(true);
+        }
+
+        let may_avoid_staging = request.is_copy() && self.needs_free_key();
         if request.condition == Condition::Any && self.before.is_none() && !may_avoid_staging {
             return Ok(false);
         }
@@ -451,9 +448,9 @@ impl<'a> Change<'a, '_> {
         match (&request.condition, &current) {
             (_, Some(found)) if self.was_sent && is_result(found) => return Ok(false),
             (_, None) if is_delete => {
-                // Deleting again could remove another file if there is no claim, or abort a delivery.
+                // Deleting again could abort a delivery.
                 let open = self.client.multiparts_before(&request.key, UnixMillis(i64::MAX));
-                if self.guard.is_shared || open.boxed().await?.iter().any(|upload| upload.key == request.key) {
+                if open.boxed().await?.iter().any(|upload| upload.key == request.key) {
                     return Err(ObjectError::NotFound);
                 }
             }
@@ -481,7 +478,7 @@ impl<'a> Change<'a, '_> {
         let transport = &self.client.transport;
         let was_pending = std::mem::replace(&mut self.guard.is_pending, true);
         let extend = async {
-            while !self.guard.is_shared {
+            while self.needs_claim {
                 sleep(SIGNATURE_TTL).await;
                 let now = transport.clock.now();
                 let _ = self.guard.claim(now, now + SIGNATURE_TTL + CLAIM_MARGIN).await;
@@ -507,17 +504,12 @@ impl<'a> Change<'a, '_> {
 
     /// Returns whether an acknowledged attempt has taken effect. Garage drops a copy if a server with a faster clock has
     /// just changed the key.
-    async fn has_taken_effect(&mut self, response: &RawResponse) -> Result<bool, ObjectError> {
+    async fn has_taken_effect(&self, response: &RawResponse) -> Result<bool, ObjectError> {
         if !self.request.is_copy() && self.staged.is_none() {
             return Ok(true);
         }
 
-        let found = self.etag_at_key().await?;
-        let earlier = self.earlier_etag.replace(found.clone());
-
-        // Of concurrent uploads to one name, any may count as the last.
-        let is_superseded = self.request.claiming == Claiming::Never && earlier.is_some_and(|etag| etag != found);
-        Ok(found == response.etag()? || !found.is_empty() && is_superseded)
+        Ok(self.etag_at_key().await? == response.etag()?)
     }
 
     /// Returns whether an acknowledged copy has taken effect although it is not at the key, because another tool has

@@ -1,13 +1,10 @@
 //! Keeps the nodes from changing one key of an object store at the same time.
 //!
-//! A change with a condition holds the *claim* on its key, which Raft grants. A change without one needs no commit and
-//! no message: it waits while its node knows of a claim. In return, the holder of a new claim notifies every node that it
-//! can reach, and waits for the changes that those have already begun.
+//! Every change of a file holds the *claim* on its key, which Raft grants.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
@@ -17,15 +14,8 @@ use argosy_util::error::explained;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
-use super::limits::{MAX_NODE_CLOCK_SKEW, VACANCY_TIMEOUT};
 use super::space::SentBytes;
-
-/// How long a node that does not catch up with the log remembers the notice of a claim.
-const NOTICE_TTL: Duration = Duration::from_secs(60);
-/// How long a node leaves a key to a creation whose end it does not learn. The signature of that request expires earlier.
-const CREATION_TTL: Duration = Duration::from_secs(10);
 
 /// What a claim is for. A rename needs further claims for its changes, so each purpose is limited separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -57,34 +47,10 @@ pub enum ClaimError {
     ClockSkew,
 }
 
-/// What one node tells the others.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "the variants describe their fields")]
-pub enum Notice {
-    /// A claim has been granted.
-    Claimed(GrantedClaim),
-    /// `holder` may create `key`, and asks that nobody else changes it. Every member must agree.
-    Creating { key: String, holder: u64 },
-    /// `holder` no longer needs its key.
-    CreationEnded { holder: u64 },
-    /// A folder has ceased to exist.
-    FolderRemoved,
-}
-
-/// As of `revision`, `key` is claimed from `now` to `until`, both in the sender's cluster time.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct GrantedClaim {
-    pub(super) key: String,
-    pub(super) now: UnixMillis,
-    pub(super) until: UnixMillis,
-    pub(super) revision: u64,
-}
-
 /// What a [`Coordinator`] needs from the cluster.
 pub trait ClusterLink: Send + Sync {
-    /// Returns the revision that this node has applied, and the claims in it.
-    fn claims(&self) -> (u64, Table<Claim>);
+    /// Returns the claims that this node has applied.
+    fn claims(&self) -> Table<Claim>;
 
     /// Returns the tenant in whose folders an object is.
     fn tenant_of(&self, _bucket: &str, _key: &str) -> Option<Name> {
@@ -103,9 +69,8 @@ pub trait ClusterLink: Send + Sync {
     /// Proposes `operation`, even if the future is dropped. The future ends when this node has applied it.
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>>;
 
-    /// Calls [`Coordinator::receive`] on the other nodes, and returns whether all of them return `true`. One that cannot
-    /// be reached objects only to [`Notice::Creating`].
-    fn notify(&self, notice: Notice) -> BoxFuture<'_, bool>;
+    /// Calls [`Coordinator::note_folder_removal`] on the other nodes that can be reached.
+    fn announce_folder_removal(&self) -> BoxFuture<'_, ()>;
 }
 
 /// The claims of a process that is in no cluster.
@@ -116,8 +81,8 @@ struct Standalone {
 }
 
 impl ClusterLink for Standalone {
-    fn claims(&self) -> (u64, Table<Claim>) {
-        (0, self.claims.lock().clone())
+    fn claims(&self) -> Table<Claim> {
+        self.claims.lock().clone()
     }
 
     fn clock(&self) -> Clock {
@@ -137,43 +102,18 @@ impl ClusterLink for Standalone {
         ready(Ok(())).boxed()
     }
 
-    fn notify(&self, _: Notice) -> BoxFuture<'_, bool> {
-        ready(true).boxed()
+    fn announce_folder_removal(&self) -> BoxFuture<'_, ()> {
+        ready(()).boxed()
     }
 }
 
 /// Coordinates all object storages of a node with the other nodes.
 pub struct Coordinator {
     pub(super) cluster: Box<dyn ClusterLink>,
-    state: Mutex<State>,
+    /// The claims of each actor, counted by the references that their guards hold.
+    charges: Mutex<HashMap<(String, Purpose), Arc<()>>>,
     folder_removals: AtomicU64,
     pub(super) sent: Mutex<SentBytes>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The number of changes to each key that this node is making without a claim.
-    unclaimed: HashMap<String, usize>,
-    /// The claims that this node may not have applied yet, and when it learned of them.
-    noticed: Vec<(GrantedClaim, Instant)>,
-    /// The holder of each key that is being created, and when this node agreed.
-    creations: HashMap<String, (u64, Instant)>,
-    /// The keys of this node's latest changes, and when those ended.
-    changed: VecDeque<(String, Instant)>,
-    /// The claims of each actor, counted by the references that their guards hold.
-    charges: HashMap<(String, Purpose), Arc<()>>,
-}
-
-impl State {
-    fn remove_expired(&mut self) {
-        self.noticed.retain(|(_, time)| time.elapsed() < NOTICE_TTL);
-        self.creations.retain(|_, (_, time)| time.elapsed() < CREATION_TTL);
-
-        let expired = self
-            .changed
-            .partition_point(|(_, time)| time.elapsed() > VACANCY_TIMEOUT);
-        self.changed.drain(..expired);
-    }
 }
 
 impl Default for Coordinator {
@@ -187,7 +127,7 @@ impl Coordinator {
     pub fn new(cluster: Box<dyn ClusterLink>) -> Self {
         Self {
             cluster,
-            state: Mutex::default(),
+            charges: Mutex::default(),
             folder_removals: AtomicU64::new(0),
             sent: Mutex::default(),
         }
@@ -202,39 +142,15 @@ impl Coordinator {
         }))
     }
 
-    /// Handles a notice. Returns `false` if its sender must wait for a change that this node is making, or if this node
-    /// would take the claim to have ended too early.
-    pub fn receive(&self, notice: Notice) -> bool {
-        let mut state = self.state.lock();
-        let (applied, claims) = self.cluster.claims();
-        state.remove_expired();
-
-        match notice {
-            Notice::Claimed(claim) => {
-                let is_idle = !state.unclaimed.contains_key(&claim.key);
-                let has_same_time = self.cluster.clock().now() <= claim.now + MAX_NODE_CLOCK_SKEW;
-                state.noticed.push((claim, Instant::now()));
-                state.noticed.retain(|(claim, _)| claim.revision > applied);
-                return is_idle && has_same_time;
-            }
-            Notice::Creating { key, holder } => {
-                let is_changing = claims.get(&key).is_some() || state.unclaimed.contains_key(&key);
-                let has_changed = state.changed.iter().any(|(changed, _)| *changed == key);
-                if is_changing || has_changed || state.creations.contains_key(&key) {
-                    return false;
-                }
-                state.creations.insert(key, (holder, Instant::now()));
-            }
-            Notice::CreationEnded { holder } => state.creations.retain(|_, (other, _)| *other != holder),
-            Notice::FolderRemoved => _ = self.folder_removals.fetch_add(1, Ordering::SeqCst),
-        }
-
-        true
+    /// Notes that a folder has ceased to exist, on any node.
+    pub fn note_folder_removal(&self) {
+        self.folder_removals.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Passes a notice to all nodes, including this one.
-    pub(super) async fn broadcast(&self, notice: Notice) -> bool {
-        self.receive(notice.clone()) & self.cluster.notify(notice).await
+    /// Tells all nodes that a folder has ceased to exist.
+    pub(super) async fn announce_folder_removal(&self) {
+        self.note_folder_removal();
+        self.cluster.announce_folder_removal().await;
     }
 
     /// Returns a number that changes whenever a node removes a folder.
@@ -243,19 +159,15 @@ impl Coordinator {
     }
 }
 
-/// The right of one operation to change one key, once it has called [`share`](Self::share) or [`claim`](Self::claim).
-/// All times are cluster times.
+/// The right of one operation to change one key, once it has called [`claim`](Self::claim). All times are cluster times.
 pub(super) struct KeyGuard {
     coordinator: Arc<Coordinator>,
     key: String,
     holder: u64,
-    pub is_shared: bool,
     has_proposed: bool,
     charges: Vec<Arc<()>>,
     /// Set while the store may be working on a request. The claim is then left to expire instead of being released.
     pub is_pending: bool,
-    /// The holder of the creation to which this change belongs.
-    pub creation: Option<u64>,
 }
 
 impl KeyGuard {
@@ -264,34 +176,15 @@ impl KeyGuard {
             coordinator,
             key,
             holder,
-            is_shared: false,
             has_proposed: false,
             charges: Vec::new(),
             is_pending: false,
-            creation: None,
         }
-    }
-
-    /// Begins a change without a claim, unless another operation has one.
-    pub fn share(&mut self, now: UnixMillis) -> Result<(), ClaimError> {
-        if self.is_shared {
-            return Ok(());
-        }
-        let mut state = self.coordinator.state.lock();
-        let (applied, claims) = self.coordinator.cluster.claims();
-        let mut noticed = state.noticed.iter().map(|(claim, _)| claim);
-        let is_noticed = noticed.any(|claim| claim.key == self.key && claim.revision > applied && now < claim.until);
-        if self.is_taken(&claims, now) || is_noticed || self.is_being_created(&mut state) {
-            return Err(ClaimError::Busy);
-        }
-        *state.unclaimed.entry(self.key.clone()).or_default() += 1;
-        self.is_shared = true;
-        Ok(())
     }
 
     /// Counts the claim once towards the `limit` of `actor` on this node, so that nobody can fill the table of claims.
     pub fn charge(&mut self, actor: &str, purpose: Purpose, limit: usize) -> Result<(), ClaimError> {
-        let charges = &mut self.coordinator.state.lock().charges;
+        let mut charges = self.coordinator.charges.lock();
         charges.retain(|_, charge| Arc::strong_count(charge) > 1);
 
         let charge = charges.entry((actor.to_owned(), purpose)).or_default();
@@ -306,25 +199,10 @@ impl KeyGuard {
 
     /// Acquires or extends the claim. Succeeds if nobody else changes the key before `until`.
     pub async fn claim(&mut self, now: UnixMillis, until: UnixMillis) -> Result<(), ClaimError> {
-        let revision = self.acquire(now, until).await?;
-        let notice = Notice::Claimed(GrantedClaim {
-            key: self.key.clone(),
-            now,
-            until,
-            revision,
-        });
-        if !self.coordinator.broadcast(notice).await || self.is_being_created(&mut self.coordinator.state.lock()) {
-            return Err(ClaimError::Busy);
-        }
-        Ok(())
-    }
-
-    /// Like [`claim`](Self::claim), but excludes only other claims. Returns a revision that has the claim.
-    pub async fn acquire(&mut self, now: UnixMillis, until: UnixMillis) -> Result<u64, ClaimError> {
         let cluster = &self.coordinator.cluster;
         let key = self.key.clone();
         let holder = self.holder;
-        if self.is_taken(&cluster.claims().1, now) {
+        if self.is_taken(&cluster.claims(), now) {
             return Err(ClaimError::Busy);
         }
 
@@ -337,22 +215,14 @@ impl KeyGuard {
                 until,
             })
             .await?;
-        let (revision, claims) = cluster.claims();
+        let claims = cluster.claims();
         let is_granted = claims
             .get(&key)
             .is_some_and(|claim| claim.holder == holder && claim.until >= until);
         #[cfg(feature = "injected-bugs")]
         let is_granted =
             is_granted || argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::IgnoreClaim);
-        is_granted.then_some(revision).ok_or(ClaimError::Busy)
-    }
-
-    fn is_being_created(&self, state: &mut State) -> bool {
-        // This node then agrees to no further creation, so that the wait ends.
-        state.changed.push_back((self.key.clone(), Instant::now()));
-
-        let creation = state.creations.get(&self.key);
-        creation.is_some_and(|(holder, time)| Some(*holder) != self.creation && time.elapsed() < CREATION_TTL)
+        is_granted.then_some(()).ok_or(ClaimError::Busy)
     }
 
     fn is_taken(&self, claims: &Table<Claim>, now: UnixMillis) -> bool {
@@ -366,16 +236,6 @@ impl Drop for KeyGuard {
     fn drop(&mut self) {
         let key = std::mem::take(&mut self.key);
         let holder = self.holder;
-
-        let mut state = self.coordinator.state.lock();
-        state.remove_expired();
-        state.changed.push_back((key.clone(), Instant::now()));
-        if self.is_shared
-            && let Some(count @ 2..) = state.unclaimed.remove(&key)
-        {
-            state.unclaimed.insert(key.clone(), count - 1);
-        }
-        drop(state);
 
         if self.has_proposed && !self.is_pending {
             drop(self.coordinator.cluster.commit(ClaimOp::Release { key, holder }));

@@ -11,7 +11,7 @@ use super::limits::{
     CONCURRENT_PART_COPIES, COPY_PART_BYTES, COPY_POLL_INTERVAL, COPY_TIMEOUT, MAX_COPY_BYTES, MAX_PARTS,
 };
 use super::multipart::{Current, Multipart};
-use super::request::{Claiming, Condition, RawRequest};
+use super::request::{Condition, RawRequest};
 
 /// The headers that a copy in parts must set itself, besides user metadata.
 const CONTENT_HEADERS: [&str; 5] = [
@@ -25,9 +25,7 @@ const CONTENT_HEADERS: [&str; 5] = [
 /// Returns the request for [`Client::copy`] that copies to the key `target`.
 pub fn copy_request(target: &str, replace: bool) -> RawRequest {
     let condition = if replace { Condition::Any } else { Condition::Absent };
-    // Under a claim, nobody removes the copy before it is verified, which would repeat it.
     RawRequest::new(Method::PUT, target)
-        .claiming(Claiming::IfPossible)
         .only_if(&condition)
 }
 

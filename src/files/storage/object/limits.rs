@@ -52,13 +52,11 @@ pub const CONCURRENT_RENAMES: usize = 16;
 pub const MAX_RENAMED_OBJECTS: usize = 100_000;
 
 /// How far the clock of a store without conditional writes may differ from cluster time. The margin of a claim covers
-/// twice this, for a request that fails over to another server, and [`MAX_NODE_CLOCK_SKEW`].
+/// four times this: twice for a request that fails over to another server, and twice for the node that takes the claim over.
 pub const MAX_STORE_CLOCK_SKEW: Duration = Duration::from_secs(3);
-/// How far the cluster time of another node may be ahead of that of a claim's holder.
-pub const MAX_NODE_CLOCK_SKEW: Duration = Duration::from_secs(3);
 
-/// How long after its lookup a key can count as free. A second upload to that key may wait this long.
-pub const VACANCY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an upload keeps the claim with which it has found its key free. Another change of that key may wait this long.
+pub const EARLY_CLAIM_TIME: Duration = Duration::from_secs(2);
 
 /// An object that is written again after this long has another time.
 pub const TIME_RESOLUTION: Duration = Duration::from_secs(1);

@@ -31,11 +31,10 @@ mod tests;
 mod transport;
 mod tree;
 mod upload;
-mod vacancy;
 mod wire;
 
 pub use self::backend::ObjectBackend;
 pub use self::budget::MemoryBudget;
 pub use self::connect::{ObjectContext, Unseal};
-pub use self::coordinator::{ClaimError, ClusterLink, Coordinator, Notice};
+pub use self::coordinator::{ClaimError, ClusterLink, Coordinator};
 pub use self::transport::RequestObserver;

@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_util::error::Message;
 use futures_util::{StreamExt, stream};
+use http::Method;
 
 use super::client::{Client, ObjectError, ObjectVersion, folder_prefix};
 use super::conditions::RenameClaims;
 use super::copy::copy_request;
 use super::limits::{CONCURRENT_RENAMES, MAX_KEY_BYTES, MAX_RENAMED_OBJECTS};
-use super::request::Claiming;
+use super::request::RawRequest;
 use super::tree::parent;
 use crate::StorageError;
 
@@ -44,9 +45,29 @@ impl Client {
         };
         kept?;
 
-        self.delete_with_claim(source, Claiming::IfPossible, claims.source.take())
+        self.delete_with_claim(source, claims.source.take())
             .await?;
         Ok(())
+    }
+
+    /// Moves content that is stored under its ID. No other file ever gets that key, so its deletion needs no claim.
+    pub(super) async fn rename_content(
+        &self,
+        content: &ObjectVersion,
+        target: &str,
+        replace: bool,
+    ) -> Result<(), StorageError> {
+        match self.copy(content, copy_request(target, replace)).await {
+            Err(ObjectError::Precondition) if !replace && self.head(target).await?.is_some() => {
+                return Err(StorageError::Exists);
+            }
+            result => result?,
+        };
+
+        match self.send_direct(&RawRequest::new(Method::DELETE, &content.key)).await {
+            Ok(_) | Err(ObjectError::NotFound) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Moves a folder. The target must not exist, or must be an empty folder with `has_marker` set.
@@ -57,7 +78,7 @@ impl Client {
 
         // Of two concurrent renames to one name, only one can create the marker.
         if !has_marker {
-            self.create_marker(target, Claiming::Always).await.map_err(exists)?;
+            self.create_marker(target).await.map_err(exists)?;
         }
 
         let target_of = |object: &ObjectVersion| format!("{to}{}", &object.key[from.len()..]);
@@ -74,7 +95,7 @@ impl Client {
                 // Some services cannot copy markers.
                 let copied = match key.strip_suffix('/') {
                     Some(folder) if object.size == 0 => {
-                        self.create_marker(folder, Claiming::Never).await.map(|()| None)
+                        self.create_marker(folder).await.map(|()| None)
                     }
                     _ => self.copy(object, copy_request(&key, false)).await.map(Some),
                 };
@@ -97,7 +118,7 @@ impl Client {
         drop(copies);
 
         self.keep_parent(source).await?;
-        let delete = |index: usize| self.delete_if_unchanged(&objects[index], Claiming::IfPossible);
+        let delete = |index: usize| self.delete_if_unchanged(&objects[index]);
         let mut deletes = stream::iter(0..objects.len())
             .map(delete)
             .buffer_unordered(CONCURRENT_RENAMES);
@@ -140,7 +161,7 @@ impl Client {
             };
             let original = self.head(&format!("{from}{}", &key[to.len()..])).await?;
             match original.and(self.head(&key).await?).filter(|copy| copy.etag == etag) {
-                Some(copy) => self.delete_if_unchanged(&copy, Claiming::IfPossible).await.map(drop),
+                Some(copy) => self.delete_if_unchanged(&copy).await.map(drop),
                 None => Ok(()),
             }
         };

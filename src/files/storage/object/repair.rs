@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, folder_prefix};
 use super::conditions::random_id;
 use super::coordinator::{ClaimError, Purpose};
-use super::request::{Claiming, Condition, RawRequest};
+use super::request::{Condition, RawRequest};
 
 /// Minimum time between two examinations of the records by one node.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(15);
@@ -196,7 +196,7 @@ impl Client {
             let meets_condition = etag.is_none_or(|etag| etag == file.etag);
             if is_deletion && meets_condition && file.modified <= record.modified {
                 return self
-                    .delete_with_claim(file, Claiming::Always, Some(claim))
+                    .delete_with_claim(file, Some(claim))
                     .await
                     .map(drop);
             }

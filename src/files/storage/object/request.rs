@@ -13,7 +13,6 @@ use object_store::client::HttpRequestBody;
 use super::client::{ObjectError, malformed};
 use super::conditions::EarlyClaim;
 use super::limits::RETRY_TIMEOUT;
-use super::vacancy::Vacancy;
 use super::wire;
 
 /// What must be at the target of a write.
@@ -23,16 +22,6 @@ pub enum Condition {
     Absent,
     /// The object with this entity tag or, on GCS, this generation.
     Version(String),
-}
-
-/// Whether a change needs the claim on its key, if the store has no conditional writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Claiming {
-    /// It only waits for the claims of others, and needs no commit.
-    Never,
-    /// Without a quorum, it checks its condition without a claim.
-    IfPossible,
-    Always,
 }
 
 /// Tells whether an attempt of a conditional request has failed in a way that leaves its effect unknown.
@@ -61,11 +50,8 @@ pub struct RawRequest {
     pub condition: Condition,
     /// Adds a time to the condition where the cluster checks it. Another upload of the same content has the same entity tag.
     pub modified: Option<UnixMillis>,
-    pub claiming: Claiming,
     /// The claim on `key`, if the caller has it already.
     pub claim: Option<EarlyClaim>,
-    /// May prove that no object is at `key`.
-    pub vacancy: Option<Arc<Vacancy>>,
     /// A header, and the value that the object has there once this request has taken effect.
     pub result_header: Option<(&'static str, String)>,
     /// How much of the body of the response is read.
@@ -91,9 +77,7 @@ impl RawRequest {
             body: HttpRequestBody::empty(),
             condition: Condition::Any,
             modified: None,
-            claiming: Claiming::Never,
             claim: None,
-            vacancy: None,
             result_header: None,
             wanted_bytes: usize::MAX,
             retry_timeout: RETRY_TIMEOUT,
@@ -121,24 +105,15 @@ impl RawRequest {
 
     /// Makes the request fail with [`ObjectError::Precondition`] unless `condition` holds.
     pub fn only_if(mut self, condition: &Condition) -> Self {
-        if *condition != Condition::Any {
-            self.condition = condition.clone();
-            self.claiming = Claiming::Always;
-        }
+        self.condition = condition.clone();
         self
     }
 
-    /// Takes the condition and the vacancy of `other`, and reports to its [`Doubt`].
+    /// Takes the condition and the claim of `other`, and reports to its [`Doubt`].
     pub fn conditional_like(mut self, other: &Self) -> Self {
         self.doubt = other.doubt.clone();
-        self.vacancy = other.vacancy.clone();
+        self.claim = other.claim.clone();
         self.only_if(&other.condition)
-    }
-
-    /// Overrides what [`only_if`](Self::only_if) has chosen.
-    pub fn claiming(mut self, claiming: Claiming) -> Self {
-        self.claiming = claiming;
-        self
     }
 
     pub fn results_in(mut self, header: &'static str, value: &str) -> Self {

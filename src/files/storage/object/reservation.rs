@@ -61,8 +61,8 @@ impl Client {
         let clock = self.coordinator.cluster.clock();
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         loop {
-            match guard.acquire(clock.now(), clock.now() + TTL).await {
-                Ok(_) => break,
+            match guard.claim(clock.now(), clock.now() + TTL).await {
+                Ok(()) => break,
                 Err(ClaimError::Busy) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Err(ClaimError::Busy) => return Err(StorageError::Exists),
                 Err(_) => return Ok(None),
@@ -71,7 +71,7 @@ impl Client {
         let renewal = spawn(async move {
             loop {
                 sleep(RENEWAL_INTERVAL).await;
-                let _ = guard.acquire(clock.now(), clock.now() + TTL).await;
+                let _ = guard.claim(clock.now(), clock.now() + TTL).await;
             }
         });
         Ok(Some(Reservation { renewal }))

@@ -12,7 +12,7 @@ use http::Method;
 
 use super::cache::KnownFolder;
 use super::client::{Client, ListQuery, ObjectError, ObjectVersion, Page, folder_prefix};
-use super::request::{Claiming, Condition, RawRequest};
+use super::request::{Condition, RawRequest};
 use super::space::SpaceError;
 use crate::{Attributes, MountedPath, StorageError};
 
@@ -190,11 +190,11 @@ impl Client {
     }
 
     /// Writes the marker of the folder `key`. Fails with [`ObjectError::Precondition`] if it exists.
-    pub async fn create_marker(&self, key: &str, claiming: Claiming) -> Result<(), ObjectError> {
+    pub async fn create_marker(&self, key: &str) -> Result<(), ObjectError> {
         let request = self
             .creating(RawRequest::new(Method::PUT, &folder_prefix(key)))
             .only_if(&Condition::Absent);
-        self.send(request.claiming(claiming).accept_own_conflict())
+        self.send(request.accept_own_conflict())
             .await
             .map(drop)
     }
@@ -207,7 +207,7 @@ impl Client {
             return Ok(());
         }
         if self.head(&folder_prefix(folder)).await?.is_none() {
-            match self.create_marker(folder, Claiming::Never).await {
+            match self.create_marker(folder).await {
                 Err(ObjectError::Precondition) => {}
                 result => result?,
             }

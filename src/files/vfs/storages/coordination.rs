@@ -6,19 +6,43 @@ use std::time::Duration;
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
 use argosy_model::catalog::{OperationalOp, StoragePath};
-use argosy_model::clock::Clock;
+use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::peers::{CallError, PeerRoute, PeerRouter};
-use argosy_storage::object::{ClaimError, ClusterLink, Coordinator, Notice};
+use argosy_storage::object::{ClaimError, ClusterLink, Coordinator};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use serde::{Deserialize, Serialize};
 
 use crate::commit_queue::{CommitOutcome, CommitQueue};
 
 const ROUTE: PeerRoute<Notice, bool> = PeerRoute::new("object-store-notice");
 /// A member that does not respond to a notice within this time counts as down.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The feature level from which no member changes a file without a claim.
+const FEATURE_LEVEL: u32 = 2;
+
+/// What one node tells the others. The response says whether it agrees.
+///
+/// Members of 0.1.0 also change files without claims. All variants but the last exist only while there are any.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Notice {
+    /// A claim has been granted. A member of 0.1.0 objects while it changes the key.
+    Claimed {
+        key: String,
+        now: UnixMillis,
+        until: UnixMillis,
+        revision: u64,
+    },
+    /// A member of 0.1.0 wants to create a key without a claim.
+    Creating { key: String, holder: u64 },
+    CreationEnded { holder: u64 },
+    /// A folder has ceased to exist.
+    FolderRemoved,
+}
 
 /// Creates the coordinator of `node`.
 pub fn coordinator(node: &NodeHandle) -> Arc<Coordinator> {
@@ -37,16 +61,18 @@ pub fn coordinator(node: &NodeHandle) -> Arc<Coordinator> {
 /// Receives the notices of other members.
 pub fn add_route(router: &mut PeerRouter, coordinator: &Arc<Coordinator>) {
     router.add(ROUTE, coordinator, |coordinator, _, notice| async move {
-        Ok(coordinator.receive(notice))
+        if let Notice::FolderRemoved = notice {
+            coordinator.note_folder_removal();
+        }
+        Ok(!matches!(notice, Notice::Creating { .. }))
     });
 }
 
 struct Link(Arc<CommitQueue>);
 
 impl ClusterLink for Link {
-    fn claims(&self) -> (u64, Table<Claim>) {
-        let view = self.0.node.view();
-        (view.revision, view.operational.claims.clone())
+    fn claims(&self) -> Table<Claim> {
+        self.0.node.view().operational.claims.clone()
     }
 
     fn tenant_of(&self, bucket: &str, key: &str) -> Option<Name> {
@@ -87,43 +113,48 @@ impl ClusterLink for Link {
 
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
         let queue = self.0.clone();
-        let committed = queue.commit(vec![OperationalOp::Claim(operation)]);
+        let committed = queue.commit(vec![OperationalOp::Claim(operation.clone())]);
 
-        let to_result = move |outcome| match outcome {
-            CommitOutcome::Applied => Ok(()),
-            _ if queue.has_quorum() => Err(ClaimError::NotCommitted),
-            _ => Err(ClaimError::NoQuorum),
-        };
-        committed.map(to_result).boxed()
-    }
-
-    fn notify(&self, notice: Notice) -> BoxFuture<'_, bool> {
         async move {
-            let node = &self.0.node;
-            let status = self.0.node.status();
-            let mut members: Vec<_> = status.members.into_keys().collect();
-            members.retain(|id| *id != status.node);
-
-            let needs_all = matches!(notice, Notice::Creating { .. });
-            let is_reachable = |id: &_| status.peers.get(id).is_none_or(|link| link.reachable);
-            if needs_all && !members.iter().all(is_reachable) {
-                return false;
+            match committed.await {
+                CommitOutcome::Applied => {}
+                _ if queue.has_quorum() => return Err(ClaimError::NotCommitted),
+                _ => return Err(ClaimError::NoQuorum),
             }
-            members.retain(is_reachable);
 
-            let responses = join_all(
-                members
-                    .into_iter()
-                    .map(|id| node.call(id, ROUTE, &notice, NOTICE_TIMEOUT)),
-            )
-            .await;
-
-            responses.iter().all(|response| match response {
-                Ok(agrees) => *agrees,
-                Err(CallError::Unreachable(_)) => !needs_all,
-                Err(_) => false,
-            })
+            let node = &queue.node;
+            if let ClaimOp::Acquire { key, now, until, .. } = operation
+                && node.feature_level() < FEATURE_LEVEL
+            {
+                let revision = node.view().revision;
+                let notice = Notice::Claimed {
+                    key,
+                    now,
+                    until,
+                    revision,
+                };
+                return notify(node, &notice).await.then_some(()).ok_or(ClaimError::Busy);
+            }
+            Ok(())
         }
         .boxed()
     }
+
+    fn announce_folder_removal(&self) -> BoxFuture<'_, ()> {
+        notify(&self.0.node, &Notice::FolderRemoved).map(drop).boxed()
+    }
+}
+
+/// Returns whether all other members that can be reached agree to `notice`.
+async fn notify(node: &NodeHandle, notice: &Notice) -> bool {
+    let status = node.status();
+    let is_reachable = |id: &_| status.peers.get(id).is_none_or(|link| link.reachable);
+    let members = status.members.keys().copied();
+    let members = Vec::from_iter(members.filter(|id| *id != status.node && is_reachable(id)));
+
+    let calls = members.into_iter().map(|id| node.call(id, ROUTE, notice, NOTICE_TIMEOUT));
+    let responses = join_all(calls).await;
+    responses
+        .iter()
+        .all(|response| matches!(response, Ok(true) | Err(CallError::Unreachable(_))))
 }

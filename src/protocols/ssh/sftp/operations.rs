@@ -395,7 +395,7 @@ fn open_options(flags: u32, permissions: Option<u32>) -> OpenOptions {
         truncate: write && has(wire::open::TRUNC),
         exclusive: has(wire::open::CREAT) && has(wire::open::EXCL),
         mode: permissions.map(|bits| bits & 0o7777),
-        inspect: false,
+        ..OpenOptions::default()
     }
 }
 

@@ -38,8 +38,6 @@ impl Writer {
             return Ok(stored);
         }
 
-        // The target may have been taken since the upload began.
-        self.guards.vacancy.take_if(|_| self.stream.content_key.is_some());
         self.publish(data, precondition).await
     }
 

@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 
 use argosy_util::crypto::sha256;
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream as streams};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream as streams};
 use parking_lot::Mutex;
 
 use self::file::{Upload, UploadFile};
@@ -40,10 +40,10 @@ use self::stream::PartStream;
 use self::writer::{Mode, NameGuards, Status, Writer};
 use super::cache::Lookup;
 use super::client::{Client, ObjectError, ObjectVersion, folder_prefix};
+use super::coordinator::Purpose;
 use super::download::Reader;
-use super::request::{Claiming, Condition};
+use super::request::Condition;
 use super::tree::{Node, parent};
-use super::vacancy::Vacancy;
 use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES};
 use crate::{
@@ -52,7 +52,7 @@ use crate::{
 };
 
 /// The folder in the staging folder that holds the records.
-const RECORD_FOLDER: &str = "uploads";
+pub(super) const RECORD_FOLDER: &str = "uploads";
 /// Records that are read at the same time.
 const CONCURRENT_READS: usize = 8;
 /// How long a call waits for an upload on this node that is being closed.
@@ -113,8 +113,10 @@ impl Uploads {
         if may_create && is_exclusive {
             guards.reservation = self.client.reserve_name(&key, &caller.owner).await?;
         }
-        if may_create && self.client.is_coordinated().await? {
-            guards.vacancy = Some(Vacancy::request(&self.client, &key).await?);
+        // If the key is free under its claim, a small file need not be staged and copied.
+        if may_create && !options.is_stored_by_id && self.client.is_coordinated().await? {
+            let claim = self.client.try_claim(&key, Purpose::Change).boxed().await;
+            guards.claim = claim.map(|claim| (claim, Instant::now()));
         }
 
         for _ in 0..MAX_ATTEMPTS {
@@ -127,23 +129,21 @@ impl Uploads {
             let existing = match self.client.cache.take_lookup(caller, &key) {
                 // This is the same as if the file had been opened at the time of the lookup.
                 Some(Lookup::Missing)
-                    if options.truncate && may_create && !is_exclusive && guards.vacancy.is_none() =>
+                    if options.truncate && may_create && !is_exclusive && guards.claim.is_none() =>
                 {
                     self.client.check_parent(&request.mounted).await.map(|()| None)?
                 }
                 _ => self.existing_file(request).await?,
             };
-            match (&existing, &mut guards.vacancy) {
-                (None, Some(vacancy)) => vacancy.confirm(),
-                _ => guards.vacancy = None,
+            match (&existing, &mut guards.claim) {
+                (None, Some((claim, _))) => claim.is_key_free = true,
+                _ => guards.claim = None,
             }
             if existing.is_some() && is_exclusive {
                 return Err(StorageError::Exists);
             }
             let granted = caller.authorize_open(&location, options, existing.is_some())?;
-            if is_exclusive {
-                self.client.check_conditions_available().await?;
-            }
+            self.client.check_conditions_available().await?;
             let (file, mode) = match (&existing, records.last()) {
                 (Some(original), _) if !options.truncate => {
                     let hidden_upload = self.hidden_by(original, &records).await?;
@@ -329,7 +329,7 @@ impl Uploads {
                 } else {
                     // If its writer is alive, it reverses this with its next save and can still publish.
                     file.record.is_kept = false;
-                    file.save(&self.client, Claiming::IfPossible).await?;
+                    file.save(&self.client).await?;
                 }
             }
             Ok::<_, StorageError>(())
@@ -426,7 +426,7 @@ impl Uploads {
         record.is_released = false;
         record.updated = self.environment.clock.now();
 
-        match file.save(&self.client, Claiming::Always).await {
+        match file.save(&self.client).await {
             Err(StorageError::TakenOver) => Ok(None),
             version => version.map(|version| Some(RecordFile { version, ..file })),
         }

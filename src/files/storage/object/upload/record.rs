@@ -17,7 +17,7 @@ use crate::StorageError;
 use crate::limits::UPLOAD_IDLE_MILLIS;
 use crate::object::client::{Client, ObjectError, request_error};
 use crate::object::multipart::{Multipart, Part};
-use crate::object::request::{Claiming, Condition, RawRequest};
+use crate::object::request::{Condition, RawRequest};
 use crate::types::Mark;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,14 +175,14 @@ impl RecordFile {
     ///
     /// # Errors
     /// Returns [`StorageError::TakenOver`] if someone else has changed or removed it.
-    pub(super) async fn save(&self, client: &Client, claiming: Claiming) -> Result<Condition, StorageError> {
+    pub(super) async fn save(&self, client: &Client) -> Result<Condition, StorageError> {
         // MinIO ignores `If-Match` if the object is missing.
         if self.is_saved() && !client.is_coordinated().await? && client.head(&self.key).await?.is_none() {
             return Err(StorageError::TakenOver);
         }
 
         let request = client.record_put(&self.key, &self.record)?;
-        let put = |version: &Condition| client.send(request.clone().only_if(version).claiming(claiming));
+        let put = |version: &Condition| client.send(request.clone().only_if(version));
         let response = match put(&self.version).await {
             // The conflict can be with an earlier request of this writer whose response was lost.
             Err(ObjectError::Precondition | ObjectError::NotFound) => match Self::load(client, &self.key).await? {
@@ -203,7 +203,7 @@ impl RecordFile {
         if let Some(resumable) = &mut marked.record.resumable {
             resumable.mark = Mark::Set;
         }
-        marked.save(client, Claiming::Never).await?;
+        marked.save(client).await?;
         self.version = Condition::Absent;
         Ok(())
     }

@@ -11,7 +11,6 @@ use super::file::UploadFile;
 use super::record::{Record, RecordFile, Resumable};
 use super::writer::Mode;
 use crate::limits::{MAX_RESUMABLE_TTL, MAX_RESUMABLE_UPLOADS};
-use crate::object::request::Claiming;
 use crate::types::Mark;
 use crate::{Caller, Location, LockedUpload, NewUpload, OpenOptions, Request, StorageError, UploadState};
 
@@ -43,7 +42,7 @@ impl Uploads {
             mark: Mark::of(new),
             ttl: new.ttl.min(MAX_RESUMABLE_TTL),
         });
-        file.save(&self.client, Claiming::Never).await.map(drop)
+        file.save(&self.client).await.map(drop)
     }
 
     pub async fn has_resumable(&self, request: &Request, id: u128) -> Result<bool, StorageError> {

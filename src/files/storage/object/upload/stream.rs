@@ -24,7 +24,7 @@ use crate::encrypted::BLOCK_BYTES;
 use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion};
 use crate::object::multipart::{Multipart, Part};
-use crate::object::request::{Claiming, RawRequest};
+use crate::object::request::RawRequest;
 use crate::object::space::Buffered;
 use crate::{PrefixHash, StorageError};
 
@@ -369,7 +369,7 @@ impl PartStream {
             if !file.is_saved() && file.record.is_kept {
                 file.record.read_original_mark(&client).await?;
             }
-            file.version = file.save(&client, Claiming::Never).await?;
+            file.version = file.save(&client).await?;
             for key in unused {
                 // Otherwise the cleanup removes it.
                 let _ = client.delete(&key).await;
@@ -613,7 +613,7 @@ impl PartStream {
 /// Saves a record once the store works again, so that a client can resume after all parts that were stored.
 async fn save_late(client: Arc<Client>, file: RecordFile) {
     let deadline = Instant::now() + LATE_SAVE_TIMEOUT;
-    while matches!(file.save(&client, Claiming::Never).await, Err(StorageError::Io(_))) && Instant::now() < deadline {
+    while matches!(file.save(&client).await, Err(StorageError::Io(_))) && Instant::now() < deadline {
         tokio::time::sleep(SAVE_INTERVAL).await;
     }
 }

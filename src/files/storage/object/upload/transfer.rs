@@ -30,6 +30,7 @@ use tokio::time::timeout;
 
 use super::buffer::part_size;
 use super::stream::lost;
+use crate::names::ContentName;
 use crate::object::ObjectBackend;
 use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, ListQuery, ObjectError, ObjectVersion};
@@ -38,7 +39,7 @@ use crate::object::download::Reader;
 use crate::object::limits::FIRST_RETRY_DELAY;
 use crate::object::multipart::{Multipart, Part};
 use crate::object::rename::exists;
-use crate::object::request::{Claiming, Condition, RawRequest};
+use crate::object::request::{Condition, RawRequest};
 use crate::object::space::Buffered;
 use crate::transfer::{MAX_LISTED_TEMPORARIES, TEMPORARY_FOLDER, stream_chunks, stream_file};
 use crate::{
@@ -127,7 +128,7 @@ impl Client {
     /// Returns the request that publishes staged content on a store without conditional writes.
     fn publication(&self, record: &Record, content: &ObjectVersion, condition: &Condition) -> RawRequest {
         let put = self.marked_put(&record.upload.key, Bytes::new(), &record.mark);
-        self.with_source(put.only_if(condition).claiming(Claiming::Always), content)
+        self.with_source(put.only_if(condition), content)
     }
 
     async fn publish_parts(&self, keys: &Keys, target: &str, condition: &Condition) -> Result<(), ObjectError> {
@@ -428,6 +429,10 @@ impl TransferBackend for ObjectBackend {
         }
 
         let target = client.key_of(to)?;
+        if ContentName::parse(request.mounted.path.file_name().unwrap_or_default()).is_some() {
+            return client.rename_content(&object, &target, how.is_unused).boxed().await;
+        }
+
         let claims = client.claim_rename(&object.key, &target).boxed().await?;
         client.rename_file(&object, &target, how.is_unused, claims).await
     }
@@ -444,7 +449,7 @@ impl TransferBackend for ObjectBackend {
             return Ok(false);
         }
         client.keep_parent(&object.key).await?;
-        Ok(client.delete_if_unchanged(&object, Claiming::Always).await?)
+        Ok(client.delete_if_unchanged(&object).await?)
     }
 
     async fn begin_temporary(

@@ -1,6 +1,7 @@
 //! Writes an upload, and publishes it.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use argosy_model::clock::UnixMillis;
 use argosy_util::error::{Explain, Message};
@@ -13,12 +14,12 @@ use super::{KeyChange, Uploads};
 use crate::encrypted::HEADER_BYTES;
 use crate::limits::{FILL_BYTES, MAX_ATTEMPTS};
 use crate::object::client::{ObjectError, ObjectVersion};
+use crate::object::conditions::EarlyClaim;
 use crate::object::download::Reader;
-use crate::object::limits::BRIEF_RETRY_TIMEOUT;
+use crate::object::limits::{BRIEF_RETRY_TIMEOUT, EARLY_CLAIM_TIME};
 use crate::object::multipart::Current;
 use crate::object::request::{Condition, Doubt, RawRequest};
 use crate::object::reservation::Reservation;
-use crate::object::vacancy::Vacancy;
 use crate::{Caller, Chunk, Committed, FileState, Location, Observation, Precondition, Published, StorageError};
 
 /// Where the data of an upload starts.
@@ -46,7 +47,8 @@ pub(super) struct Status {
 #[derive(Default)]
 pub(super) struct NameGuards {
     pub(super) reservation: Option<Reservation>,
-    pub(super) vacancy: Option<Vacancy>,
+    /// The claim on the key, and when it was granted.
+    pub(super) claim: Option<(EarlyClaim, Instant)>,
 }
 
 pub(super) struct Writer {
@@ -125,12 +127,18 @@ impl Writer {
     }
 
     pub(super) async fn tick(&mut self) {
+        self.release_outdated_claim();
         if self.outcome.is_none() {
             let result = self.stream.tick().await;
             if self.require(result).is_err() {
                 self.stream.abandon();
             }
         }
+    }
+
+    fn release_outdated_claim(&mut self) {
+        let claim = &mut self.guards.claim;
+        claim.take_if(|(_, granted)| granted.elapsed() >= EARLY_CLAIM_TIME);
     }
 
     /// Writes at `offset`, or at the end if the handle `appends`.
@@ -411,7 +419,8 @@ impl Writer {
         data: Option<&Bytes>,
         precondition: Option<Precondition>,
     ) -> Result<Published, StorageError> {
-        let mut vacancy = self.guards.vacancy.take();
+        self.release_outdated_claim();
+        let mut claim = self.guards.claim.take().map(|(claim, _)| claim);
         let client = &self.uploads.client;
         let is_coordinated = client.is_coordinated().await?;
         let record = self.stream.record();
@@ -458,7 +467,7 @@ impl Writer {
 
             let is_unconditional = may_replace && precondition.is_none() && !is_own(&current);
             let condition = match &current {
-                // That would need a commit where the cluster enforces conditions.
+                // Where the cluster enforces a condition, that makes it stage all but the smallest files.
                 None if attempts == 0 && is_probably_free && !is_coordinated => Condition::Absent,
                 _ if is_unconditional => Condition::Any,
                 None => Condition::Absent,
@@ -472,7 +481,7 @@ impl Writer {
             let doubt = Doubt::default();
             let mut put = RawRequest::new(http::Method::PUT, target).only_if(&condition);
             put.doubt = Some(doubt.clone());
-            put.vacancy = vacancy.take().map(Arc::new);
+            put.claim = claim.take();
 
             let result = match (&self.reader, &record.multipart) {
                 (Some(staged), _) => client.copy(staged.object(), put).await,

@@ -219,6 +219,7 @@ impl RecordLayer {
             if is_open && options.truncate {
                 let creating = OpenOptions {
                     create: true,
+                    is_stored_by_id: true,
                     ..options.clone()
                 };
                 let file = self.stored.open_for_writing(request, &creating).await?;
@@ -245,9 +246,15 @@ impl RecordLayer {
             self.settle(&request.mounted).await?;
         }
 
+        let client = self.client.as_ref().filter(|_| self.is_on_route(&request.mounted));
+        let options = &OpenOptions {
+            is_stored_by_id: client.is_some_and(|client| !client.finishes_at_once()),
+            ..options.clone()
+        };
+
         let file = self.stored.open_for_writing(request, options).await?;
         let opened = file.open_result();
-        if self.client.is_none() || opened.attributes.is_some() || !self.is_on_route(&request.mounted) {
+        if client.is_none() || opened.attributes.is_some() {
             return Ok(file);
         }
         let opened = opened.clone();

@@ -267,6 +267,8 @@ async fn every_acknowledged_file_is_published_once_unless_its_removal_was_acknow
 
     for seed in 0..40 {
         let inbox = browsable_inbox();
+        // The removal of a partial upload would count as that of a file.
+        inbox.fixture.update_storage(|storage| storage.keep_partial_uploads = false);
         let users = [inbox.alice.clone(), inbox.other_node("alice")];
         let random = |key: &str, count: usize| short_hash(format!("{seed}/{key}").as_bytes()) as usize % count;
 
