@@ -12,7 +12,7 @@ use argosy_auth::{Authenticator, AuthenticatorDeps};
 use argosy_automation::LocalPolicy;
 use argosy_model::health::NodeFailure;
 
-use argosy_automation::actions::{FileContent, FileReader, unsealer};
+use argosy_automation::actions::{FileContent, FilePreparer, unsealer};
 use argosy_automation::engine::{Engine, EngineDeps};
 use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
@@ -149,7 +149,7 @@ impl Components {
             &local.journals,
             &local.clocks,
             tracker.clone(),
-            file_reader(vfs.clone()),
+            file_preparer(vfs.clone()),
         );
 
         let wakeups = Wakeups::new(node.views(), node.clock.clone());
@@ -233,10 +233,14 @@ fn provider_factory(node: NodeHandle) -> ProviderFactory {
 }
 
 /// Returns the function with which scripts get the files of encrypted storages.
-fn file_reader(vfs: Vfs) -> FileReader {
+fn file_preparer(vfs: Vfs) -> FilePreparer {
     Arc::new(move |storage, path| {
         let files = vfs.for_job("script", &storage);
         Box::pin(async move {
+            if !storage.spec.encryption.enabled {
+                return files.publish(&path).await.map(|()| None).map_err(std::io::Error::other);
+            }
+
             let file = match files.open(&path).await {
                 Ok(file) => file,
                 Err(error @ (VfsError::Io(_) | VfsError::Busy(_))) => return Err(std::io::Error::other(error)),
@@ -260,7 +264,7 @@ fn engine(
     journals: &JournalStore,
     clocks: &Clocks,
     tracker: Arc<FileTracker>,
-    read_file: FileReader,
+    prepare_file: FilePreparer,
 ) -> Arc<Engine> {
     Engine::new(EngineDeps {
         node: config.name.clone(),
@@ -271,7 +275,7 @@ fn engine(
         local: Arc::new(LocalPolicy {
             data_dir: config.data_dir.clone(),
             output_dir: config.output_dir(),
-            read_file: Some(read_file),
+            prepare_file: Some(prepare_file),
             scripts: script_policy(config),
         }),
         progress_file: config.data_dir.join("event-handlers.json"),

@@ -28,7 +28,7 @@ hand_over("in/a")
 put(second, "in/decoy")
 expect_error(lambda: third.posix_rename("in/a", "in/decoy"), "replacing an upload with a handed-over file", PermissionError)
 
-# The second node keeps its entry for the removed upload.
+# The second node still has the removed upload open.
 handle = second.open("in/decoy", "a")
 third.remove("in/decoy")
 first.rename("in/a", "in/decoy")

@@ -110,19 +110,18 @@ fn cluster_coordinates_a_store_and_fails_over_between_endpoints() {
         relay.heal();
     }
 
-    // Ordinary uploads need no commit.
+    // Without a quorum, a node changes nothing.
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
     for client in CLIENTS {
-        site.put(client, 2, &source, "alone").assert_ok();
-        assert!(files.get(&site.key("alone")).unwrap() == content);
+        site.put(client, 2, &source, "large-2").assert_failed();
     }
-    site.login(2)
-        .sftp("mkdir d2\nrename alone d2/renamed\nrm d2/renamed")
-        .assert_ok();
-    create(2, "exclusive").assert_failed();
-    assert_eq!(files.get(&site.key("exclusive")), None);
-    wait_for_status_error(&cluster, 2, "bucket is healthy but needs a quorum for some writes");
+    for change in ["mkdir d2", "rename large renamed", "rm large"] {
+        site.login(2).sftp(change).assert_failed();
+    }
+    assert_eq!(files.get(&site.key("large-2")), None);
+    assert!(files.get(&site.key("large")).unwrap() == content);
+    wait_for_status_error(&cluster, 2, "bucket is healthy but needs a quorum for writes");
     for node in &cluster.nodes[..2] {
         node.start();
     }

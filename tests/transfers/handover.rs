@@ -24,8 +24,7 @@ fn pooled_client_finishes_its_uploads_through_any_node() {
     fixture.upload(1, &[("in/logged-out", b"1")]);
     fixture.put(json!({"paused": false}));
 
-    await_names(&fixture.path("in"), &["unfinished"]);
-    assert_eq!(names(&fixture.path("out")), ["logged-out", "order.csv"]);
+    await_names(&fixture.path("out"), &["logged-out", "order.csv"]);
     await_file(&fixture.path("out/order.csv"), b"order");
     fixture.await_status(0, |status| {
         let waiting = status["waiting_files"].to_string();
@@ -59,6 +58,55 @@ fn handed_over_file_in_a_bucket_does_not_pass_for_an_upload_with_the_same_conten
     login
         .python("lookalike_uploads.py", json!({"hosts": hosts}))
         .assert_ok();
+}
+
+#[test]
+fn script_finds_a_waiting_upload_under_its_name() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let output = cluster.path("output");
+    std::fs::create_dir(&output).unwrap();
+    cluster.nodes[0].stop();
+    cluster.nodes[0].start_with(|command| {
+        command.env("ARGOSY_ENABLE_SCRIPTS", "true");
+        command.env("ARGOSY_SCRIPT_FOLDERS", &output);
+    });
+    cluster.wait_ready(0);
+
+    let mut fixture = Fixture::new(&cluster);
+    fixture.put(json!({"source": {"stable_for": "1h"}}));
+    let source = format!("cp -- \"$ARGOSY_FILE\" '{}'", output.display());
+    let create = ["script", "create", "hook", "--source-file", "-"];
+    cluster.cli(0, &create, source.as_bytes()).assert_ok();
+    let create = "event-handler create hook --event file-arrived --type script --script hook --wait";
+    cluster.cli(0, &Vec::from_iter(create.split(' ')), b"").assert_ok();
+
+    // The connection breaks, so nothing else hands the file over.
+    let login = Login::new(&cluster, &fixture.account, 0);
+    login.python("abandoned_upload.py", json!({"path": "in/a"})).assert_ok();
+    await_file(&output.join("a"), b"order");
+}
+
+#[test]
+fn leader_publishes_the_waiting_upload_of_a_node_that_has_failed() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(3);
+    let mut fixture = Fixture::new(&cluster);
+    fixture.put(json!({"source": {"stable_for": "1h"}}));
+
+    let login = Login::new(&cluster, &fixture.account, 2);
+    login.python("abandoned_upload.py", json!({"path": "in/a"})).assert_ok();
+    cluster.nodes[2].kill();
+
+    let other = Login::new(&cluster, &fixture.account, 1);
+    assert!(other.sftp("ls in\n").assert_ok().combined().contains("in/a"));
+    assert!(!fixture.path("in/a").exists());
+
+    fixture.spec["source"]["stable_for"] = json!("2s");
+    let response = cluster.api(0).put(&fixture.api_path(), &fixture.spec);
+    response.assert_ok();
+    await_names(&fixture.path("out"), &["a"]);
+    await_names(&fixture.path("in"), &[]);
 }
 
 #[test]

@@ -110,8 +110,8 @@ pub struct Published {
     pub replaced_size: Option<u64>,
     /// Whether no other handle still writes to it.
     pub is_complete: bool,
-    /// The hash of as much of the content as was written in order, if the policy asks for hashes. The VFS reads the
-    /// rest back.
+    /// The hash of as much of the content as was written in order, at least if the policy asks for hashes. The VFS
+    /// reads the rest back.
     pub hash: Option<PrefixHash>,
     /// The name that the content has in the folder instead of its own. See [`WritableFile::store_as`].
     pub content_name: Option<Bytes>,

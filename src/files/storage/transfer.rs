@@ -83,6 +83,13 @@ pub trait FileWriter: Send {
     /// Appends `data`. A later call may report its failure.
     async fn write(&mut self, data: Bytes) -> Result<(), StorageError>;
 
+    /// Takes all content from this `version` of a file on the same storage, without transferring it through the node.
+    ///
+    /// Returns `false` if the caller must write it instead. Fails with `NotFound` if the file is another version.
+    async fn copy_from(&mut self, _source: &MountedPath, _version: FileVersion) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
     /// Sets the modification time that [`finish`](Self::finish) gives the file, if the storage can set one.
     fn set_modified(&mut self, _time: UnixMillis) {}
 

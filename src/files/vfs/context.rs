@@ -422,6 +422,15 @@ impl Policy for OpContext {
                 && (!has_links || may_move_folder(&access, &from.path, &to.path));
             return allowed.then_some(()).ok_or(VfsError::Denied(Operation::Rename));
         }
+
+        // This is decided for the file that the backend has found, because another could take its name at any earlier time.
+        if file_type == FileType::File
+            && let Err(denied) = self.authorize(Operation::Delete, &from.mounted.path)
+            && self.is_withdrawal(&from.mounted.path, &to.mounted.path)
+        {
+            return Err(denied);
+        }
+
         match access.gained_by_rename(&from.path, &to.path) {
             None => Ok(()),
             Some(operation) => Err(VfsError::Forbidden(Message::new(format!(

@@ -810,11 +810,9 @@ impl Vfs {
         to: &VirtualPath,
         overwrite: bool,
     ) -> Result<NewName, VfsError> {
-        if context.authorize(Operation::Rename, from).is_err() {
+        let lacks = |operation| context.authorize(operation, from).is_err();
+        if lacks(Operation::Rename) || lacks(Operation::Delete) && context.is_withdrawal(from, to) {
             context.allow(Purpose::Change, from).boxed().await;
-        } else if context.is_withdrawal(from, to).boxed().await? {
-            context.allow(Purpose::Change, from).boxed().await;
-            context.authorize(Operation::Delete, from)?;
         }
 
         let result = Self::rename_entry(context, from, to, overwrite).await;

@@ -45,6 +45,10 @@ impl Throttle {
         self.rate.store(rate.unwrap_or(0), Ordering::Relaxed);
     }
 
+    pub(crate) fn is_limited(&self) -> bool {
+        self.rate.load(Ordering::Relaxed) > 0
+    }
+
     /// Waits until some of `length` bytes may pass, and returns their number. It is small enough that no server times out.
     async fn admit(&self, length: usize) -> usize {
         let rate = self.rate.load(Ordering::Relaxed);

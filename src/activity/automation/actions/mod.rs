@@ -172,8 +172,8 @@ impl ActionError {
 /// What a node's own configuration file allows actions to do.
 #[derive(Clone, Default)]
 pub struct LocalPolicy {
-    /// Reads the files of encrypted storages for scripts.
-    pub read_file: Option<FileReader>,
+    /// Prepares the files of events for scripts.
+    pub prepare_file: Option<FilePreparer>,
     /// The node's data directory, which no action may reach.
     pub data_dir: PathBuf,
     /// The only directory in which actions write files.
@@ -190,8 +190,10 @@ pub struct FileContent {
     pub data: BoxStream<'static, std::io::Result<bytes::Bytes>>,
 }
 
-/// Opens a file of a storage. Returns `None` if no readable file is there, and fails during an outage.
-pub type FileReader = Arc<
+/// Makes a file on a file system available to a script, and fails during an outage.
+///
+/// It returns the content of an encrypted file, if a readable one is there. Any other file has its local path afterwards.
+pub type FilePreparer = Arc<
     dyn Fn(Arc<Object<Storage>>, VirtualPath) -> BoxFuture<'static, std::io::Result<Option<FileContent>>> + Send + Sync,
 >;
 

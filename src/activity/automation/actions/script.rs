@@ -58,7 +58,11 @@ impl Action for ScriptRunner {
             for event in events {
                 let mut invocation = self.invocation(event);
                 let mut input = stream::iter([Ok(Bytes::from(format!("{}\n", event.line())))]).boxed();
-                if let Some(file) = self.decrypt(event).await.transpose().map_err(ActionError::temporary)?
+                if let Some(file) = self
+                    .prepare_file(event)
+                    .await
+                    .transpose()
+                    .map_err(ActionError::temporary)?
                     && file.size <= self.script.max_memory.0
                 {
                     invocation.memory_file = Some(file.size);
@@ -84,16 +88,16 @@ impl Action for ScriptRunner {
 }
 
 impl ScriptRunner {
-    /// Opens the file of an event if it is on an encrypted file system, where the script could not read it.
-    async fn decrypt(&self, event: &Record) -> Option<std::io::Result<super::FileContent>> {
+    /// Prepares the file of an event if it is on a file system. Returns its content if the script could not read it there.
+    async fn prepare_file(&self, event: &Record) -> Option<std::io::Result<super::FileContent>> {
         let view = (self.context.views)();
         let fields = event.to_json();
         let storage = view
             .storages
             .get(fields.get("storage")?.as_str()?)
-            .filter(|storage| storage.spec.encryption.enabled && storage.spec.capabilities().mounted)?;
+            .filter(|storage| storage.spec.capabilities().mounted)?;
         let path = argosy_model::path::VirtualPath::parse(&field_bytes(&fields, "storage_path")?).ok()?;
-        self.context.local.read_file.as_ref()?(storage.clone(), path)
+        self.context.local.prepare_file.as_ref()?(storage.clone(), path)
             .await
             .transpose()
     }

@@ -140,7 +140,7 @@ fn list_storages(storages: &BTreeMap<Name, StorageStatus>) -> String {
         let store = storage.object_store.as_ref().and_then(Open::known);
         let needs_claims = store.is_some_and(|store| store.coordination == Some(Coordination::Cluster));
         let limit = if needs_claims && is_healthy(storage) {
-            " but needs a quorum for some writes"
+            " but needs a quorum for writes"
         } else {
             ""
         };
@@ -439,7 +439,7 @@ mod tests {
         assert_eq!(
             list_storages(&storages),
             "e is unreachable, f is full, b is healthy, c is healthy, \
-             d is healthy but needs a quorum for some writes, 1 not shown"
+             d is healthy but needs a quorum for writes, 1 not shown"
         );
     }
 }

@@ -27,7 +27,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ("Backend", "stat_mount_folders trim_partials has_resumable remove_mark"),
     (
         "WritableFile",
-        "read_resumed expect_size set_precondition fail failure set_properties release",
+        "read_resumed expect_size set_precondition fail failure set_properties store_as release",
     ),
     ("Resumable", "update_resumable suspend"),
     // These return what opening has authorized. The VFS checks `Granted` again before each read.
@@ -43,7 +43,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
         "check_available begin_temporary begin_direct read_temporary",
     ),
     ("TransferBackend", "temporary_state discard_temporary list_temporaries"),
-    ("FileWriter", "resumed_size write set_modified finish abort"),
+    ("FileWriter", "resumed_size write copy_from set_modified finish abort"),
     // This is a setting.
     ("Policy", "hashes_uploads"),
 ];

@@ -8,6 +8,7 @@ use argosy_model::path::VirtualPath;
 use async_trait::async_trait;
 use futures_util::FutureExt;
 
+use super::ObjectContext;
 use super::cache::{Found, Lookup};
 use super::client::{Client, ObjectError, folder_prefix};
 use super::connect::Connector;
@@ -18,7 +19,6 @@ use super::probe::remove_abandoned_markers;
 use super::rename::exists;
 use super::tree::Node;
 use super::upload::{KeyChange, Uploads};
-use super::ObjectContext;
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, FileType, Folder,
     FolderDigest, Location, LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget,
@@ -241,10 +241,7 @@ impl Backend for ObjectBackend {
         }
         parent?;
         client.check_reserve(0).await?;
-        client
-            .create_marker(&client.key_of(mounted)?)
-            .await
-            .map_err(exists)
+        client.create_marker(&client.key_of(mounted)?).await.map_err(exists)
     }
 
     async fn remove_folder(&self, request: &Request) -> Result<(), StorageError> {

@@ -538,8 +538,7 @@ impl Client {
             },
         };
 
-        let mut request = RawRequest::new(Method::DELETE, &object.key)
-            .only_if(&version);
+        let mut request = RawRequest::new(Method::DELETE, &object.key).only_if(&version);
         request.modified = modified;
         request.claim = claim;
 

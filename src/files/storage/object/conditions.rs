@@ -377,7 +377,11 @@ impl Change<'_, '_> {
         loop {
             let now = self.client.transport.clock.now();
             let expires = self.client.transport.store_time() + self.ttl;
-            let result = if self.needs_claim { self.claim(now).await } else { Ok(()) };
+            let result = if self.needs_claim {
+                self.claim(now).await
+            } else {
+                Ok(())
+            };
 
             let is_final = matches!(result, Ok(()) | Err(ClaimError::NoQuorum | ClaimError::ClockSkew));
             if is_final || self.retry.remaining().is_zero() {
@@ -424,13 +428,9 @@ impl Change<'_, '_> {
     /// found nothing at the key.
     async fn check(&self) -> Result<bool, ObjectError> {
         let request = self.request;
-        if self.is_key_free && self.before.is_none() && !matches!(request.condition, Condition::Version(_)) {
-            return Ok(true);
-        }
-
-        let may_avoid_staging = request.is_copy() && self.needs_free_key();
+        let may_avoid_staging = request.is_copy() && self.needs_free_key() && !self.is_key_free;
         if request.condition == Condition::Any && self.before.is_none() && !may_avoid_staging {
-            return Ok(false);
+            return Ok(self.is_key_free);
         }
 
         let current = self.look_up().await?;

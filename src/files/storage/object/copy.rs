@@ -1,5 +1,6 @@
 //! Copies objects of any size within the bucket, without transferring their content.
 
+use std::ops::Range;
 use std::time::Instant;
 
 use argosy_util::percent;
@@ -25,8 +26,13 @@ const CONTENT_HEADERS: [&str; 5] = [
 /// Returns the request for [`Client::copy`] that copies to the key `target`.
 pub fn copy_request(target: &str, replace: bool) -> RawRequest {
     let condition = if replace { Condition::Any } else { Condition::Absent };
-    RawRequest::new(Method::PUT, target)
-        .only_if(&condition)
+    RawRequest::new(Method::PUT, target).only_if(&condition)
+}
+
+/// Returns the ranges in which an object of `size` bytes is copied.
+pub fn copied_parts(size: u64) -> impl Iterator<Item = Range<u64>> {
+    let part_size = COPY_PART_BYTES.max(size.div_ceil(MAX_PARTS));
+    (0..size.div_ceil(part_size)).map(move |index| index * part_size..size.min((index + 1) * part_size))
 }
 
 impl Client {
@@ -110,13 +116,10 @@ impl Client {
         let key = target.clone();
         let upload = Multipart { key, id };
 
-        let part_size = COPY_PART_BYTES.max(source.size.div_ceil(MAX_PARTS));
-        let copy_part = |index: u64| {
-            let range = index * part_size..source.size.min((index + 1) * part_size);
-            self.copy_part(&upload, index as usize, source, range)
-        };
+        let copy_part = |(index, range)| self.copy_part(&upload, index, source, range);
         let copied = async {
-            let parts = stream::iter(0..source.size.div_ceil(part_size)).map(copy_part);
+            let ranges = Vec::from_iter(copied_parts(source.size).enumerate());
+            let parts = stream::iter(ranges).map(copy_part);
             let parts: Vec<_> = parts.buffered(CONCURRENT_PART_COPIES).try_collect().await?;
             let complete = self.completion(&upload, &parts, "").conditional_like(put);
             self.send(complete).await?.etag()

@@ -12,7 +12,7 @@ use http::Method;
 use super::client::{Client, ObjectError, ObjectVersion, folder_prefix};
 use super::conditions::RenameClaims;
 use super::copy::copy_request;
-use super::limits::{CONCURRENT_RENAMES, MAX_KEY_BYTES, MAX_RENAMED_OBJECTS};
+use super::limits::{CONCURRENT_RENAMES, MAX_COPY_BYTES, MAX_KEY_BYTES, MAX_RENAMED_OBJECTS};
 use super::request::RawRequest;
 use super::tree::parent;
 use crate::StorageError;
@@ -45,8 +45,7 @@ impl Client {
         };
         kept?;
 
-        self.delete_with_claim(source, claims.source.take())
-            .await?;
+        self.delete_with_claim(source, claims.source.take()).await?;
         Ok(())
     }
 
@@ -57,7 +56,24 @@ impl Client {
         target: &str,
         replace: bool,
     ) -> Result<(), StorageError> {
-        match self.copy(content, copy_request(target, replace)).await {
+        let put = copy_request(target, replace);
+        let copy = async {
+            if !self.is_s3() || content.size > MAX_COPY_BYTES || self.is_coordinated().await? {
+                return self.copy(content, put).await.map(drop);
+            }
+
+            // A node that is paused could complete a copy in parts after another has published the file, and a transfer has
+            // taken it. One request fails once the content is gone, but some services ignore the condition on its target.
+            if !replace && self.head(target).await?.is_some() {
+                return Err(ObjectError::Precondition);
+            }
+            self.send(self.creating(self.with_source(put, content)))
+                .await?
+                .etag()
+                .map(drop)
+        };
+
+        match copy.await {
             Err(ObjectError::Precondition) if !replace && self.head(target).await?.is_some() => {
                 return Err(StorageError::Exists);
             }
@@ -94,9 +110,7 @@ impl Client {
                 }
                 // Some services cannot copy markers.
                 let copied = match key.strip_suffix('/') {
-                    Some(folder) if object.size == 0 => {
-                        self.create_marker(folder).await.map(|()| None)
-                    }
+                    Some(folder) if object.size == 0 => self.create_marker(folder).await.map(|()| None),
                     _ => self.copy(object, copy_request(&key, false)).await.map(Some),
                 };
                 failed.fetch_or(copied.is_err(), Ordering::Relaxed);

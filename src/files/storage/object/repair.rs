@@ -195,10 +195,7 @@ impl Client {
 
             let meets_condition = etag.is_none_or(|etag| etag == file.etag);
             if is_deletion && meets_condition && file.modified <= record.modified {
-                return self
-                    .delete_with_claim(file, Some(claim))
-                    .await
-                    .map(drop);
+                return self.delete_with_claim(file, Some(claim)).await.map(drop);
             }
 
             // A repeated attempt replaces the result of an earlier one.

@@ -194,9 +194,7 @@ impl Client {
         let request = self
             .creating(RawRequest::new(Method::PUT, &folder_prefix(key)))
             .only_if(&Condition::Absent);
-        self.send(request.accept_own_conflict())
-            .await
-            .map(drop)
+        self.send(request.accept_own_conflict()).await.map(drop)
     }
 
     /// Gives the folder that contains `key` a marker, so that it remains when `key` is removed.

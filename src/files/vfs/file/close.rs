@@ -302,7 +302,12 @@ impl OpenFileInner {
         event.details.size = Some(attributes.size);
         let (is_complete, route, prefix) = match result {
             Ok(Committed::Published(published)) => {
-                (published.is_complete, ArrivalRoute::Upload, published.hash.clone())
+                let prefix = if context.inner.hashes_files() {
+                    published.hash.clone()
+                } else {
+                    None
+                };
+                (published.is_complete, ArrivalRoute::Upload, prefix)
             }
             _ => {
                 // An edit that reaches the end may be the rest of an upload, or a replacement that was not truncated.

@@ -125,7 +125,7 @@ impl Inner {
     }
 
     /// Hands the file of the record `id` over and publishes it, so that any operation of the storage can be applied to it.
-    pub(super) fn settle<'a>(self: &'a Arc<Self>, id: &'a RecordId) -> BoxFuture<'a, Result<(), VfsError>> {
+    pub(crate) fn settle<'a>(self: &'a Arc<Self>, id: &'a RecordId) -> BoxFuture<'a, Result<(), VfsError>> {
         async move {
             let hand_over = |record: &FileRecord| {
                 let stage = handed_over(&record.stage);

@@ -98,9 +98,11 @@ impl Vfs {
 
         let tables = [inner.records.shared(), inner.records.local()];
         let ids = Vec::from_iter(tables.iter().flat_map(|table| table.of_connection(connection)).cloned());
-        let runtime = Handle::try_current().ok().filter(|_| !ids.is_empty())?;
+        if ids.is_empty() {
+            return None;
+        }
 
-        Some(runtime.spawn(async move {
+        Some(Handle::try_current().ok()?.spawn(async move {
             join_all(ids.iter().map(|id| inner.finish_file(id, connection, departure, now))).await;
         }))
     }
@@ -109,8 +111,10 @@ impl Vfs {
 impl OpContext {
     /// Returns the account, unless the client is only the holder of one of its links.
     pub(crate) fn sender_id(&self) -> Option<ObjectId> {
-        let account = self.session.object_id(&(self.inner.view)());
-        account.filter(|_| !self.session.is_visitor())
+        if self.session.is_visitor() {
+            return None;
+        }
+        self.session.object_id(&(self.inner.view)())
     }
 
     /// Returns whether the client is done with each file when that arrives.
@@ -158,6 +162,7 @@ impl OpContext {
             sender_id,
             stage,
             version: Some(stored_version(file)),
+            sha256: None,
             progress: self.new_progress(location, file.size, false),
             node: self.inner.node_id(),
             revision: 0,

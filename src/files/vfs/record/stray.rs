@@ -123,6 +123,7 @@ impl Inner {
             sender_id: name.sender,
             stage: Stage::Missing,
             version: None,
+            sha256: None,
             progress: Progress {
                 size,
                 has_arrived: !view.settings().temporary_names.contains(name.name),

@@ -208,7 +208,9 @@ impl Records {
     pub(super) fn forget(&self, known: &Known) {
         self.put_local(&known.id, None);
 
-        if let Some(queue) = self.usable_queue().filter(|_| known.is_shared) {
+        if known.is_shared
+            && let Some(queue) = self.usable_queue()
+        {
             let removal = OperationalOp::FileRecord(Box::new(known.change_to(None)));
             drop(queue.commit(vec![removal]));
         }

@@ -38,8 +38,13 @@ enum Notice {
         revision: u64,
     },
     /// A member of 0.1.0 wants to create a key without a claim.
-    Creating { key: String, holder: u64 },
-    CreationEnded { holder: u64 },
+    Creating {
+        key: String,
+        holder: u64,
+    },
+    CreationEnded {
+        holder: u64,
+    },
     /// A folder has ceased to exist.
     FolderRemoved,
 }
@@ -152,7 +157,9 @@ async fn notify(node: &NodeHandle, notice: &Notice) -> bool {
     let members = status.members.keys().copied();
     let members = Vec::from_iter(members.filter(|id| *id != status.node && is_reachable(id)));
 
-    let calls = members.into_iter().map(|id| node.call(id, ROUTE, notice, NOTICE_TIMEOUT));
+    let calls = members
+        .into_iter()
+        .map(|id| node.call(id, ROUTE, notice, NOTICE_TIMEOUT));
     let responses = join_all(calls).await;
     responses
         .iter()

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_events::tracking::Placement;
 use argosy_model::access::Departure;
+use argosy_model::catalog::tables::file_records::FileRecord;
 use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{
     Durability, Object, ScanFailurePolicy, Storage, StorageBackend, StorageCapabilities, StoragePath,
@@ -105,9 +106,28 @@ impl Endpoint {
 
     /// Returns who has uploaded this `version` of a file and when, if its record says so.
     pub fn placement(&self, path: &VirtualPath, version: FileVersion) -> Option<Placement> {
+        placement_of(&*self.record(path, version)?)
+    }
+
+    /// Returns the SHA-256 of this `version` of a file in hexadecimal, if its record has it.
+    pub fn recorded_hash(&self, path: &VirtualPath, version: FileVersion) -> Option<String> {
+        self.record(path, version)?.sha256.clone()
+    }
+
+    fn record(&self, path: &VirtualPath, version: FileVersion) -> Option<Arc<FileRecord>> {
         let (_, request) = self.0.stored_request(path).ok()?;
-        let known = self.0.inner.record_of(&request.mounted.into(), version)?;
-        placement_of(&known.record)
+        Some(self.0.inner.record_of(&request.mounted.into(), version)?.record)
+    }
+
+    /// Lets `writer`, which writes to this storage, [copy](FileWriter::copy_from) this `version` of a file.
+    pub async fn copy_within(
+        &self,
+        path: &VirtualPath,
+        version: FileVersion,
+        writer: &mut dyn FileWriter,
+    ) -> Result<bool, VfsError> {
+        let (_, request) = self.0.stored_request(path)?;
+        writer.copy_from(&request.mounted, version).await
     }
 
     /// Starts to read a file at `offset`. On a remote storage, the stream holds a connection.

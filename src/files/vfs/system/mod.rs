@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use argosy_events::Event;
 use argosy_model::catalog::tables::quota_usage::Amount;
-use argosy_model::catalog::{Durability, Object, Storage, StorageBackend};
+use argosy_model::catalog::{Durability, Object, Storage, StorageBackend, StoragePath};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_storage::names::is_staging;
@@ -194,6 +194,15 @@ impl SystemCaller {
     pub async fn open(&self, path: &VirtualPath) -> Result<Arc<dyn File>, VfsError> {
         let (backend, request) = self.request(path)?;
         backend.open_for_reading(&request).await
+    }
+
+    /// Hands over and publishes an upload that waits at `path`, so that another program finds it there.
+    pub async fn publish(&self, path: &VirtualPath) -> Result<(), VfsError> {
+        let place = StoragePath::new(&self.storage.name, path);
+        match self.inner.records.unpublished_at(&place) {
+            Some(known) => self.inner.settle(&known.id).await,
+            None => Ok(()),
+        }
     }
 
     /// Creates a folder and its ancestors, unless they exist.

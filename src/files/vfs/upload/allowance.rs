@@ -76,10 +76,6 @@ impl Allowance {
 }
 
 impl OpContext {
-    pub(crate) fn locate_mounted(&self, path: &VirtualPath) -> Option<MountedPath> {
-        self.locate(path).ok()?
-    }
-
     /// Returns where `mounted` leads.
     pub(crate) async fn resolve(&self, mounted: MountedPath) -> Location {
         let (backend, request) = self.request(mounted);
@@ -159,34 +155,15 @@ impl OpContext {
         is_published && is_in_time == Some(true) && !may_rename && known.is_shared && self.inner.records.can_commit()
     }
 
-    /// Returns whether a rename would keep a file from being processed, as deleting it does.
-    pub(crate) async fn is_withdrawal(&self, from: &VirtualPath, to: &VirtualPath) -> Result<bool, VfsError> {
-        let Some(mounted) = self.locate_mounted(from) else {
-            return Ok(false);
-        };
-        if self.authorize(Operation::Delete, from).is_ok() {
-            return Ok(false);
-        }
-
+    /// Returns whether renaming a file would keep it from being processed, which needs the permission to delete it.
+    pub(crate) fn is_withdrawal(&self, from: &VirtualPath, to: &VirtualPath) -> bool {
         let is_selected = |path| {
             !self
                 .pending_transfers(self.storage_location(path), Some(u64::MAX))
                 .is_empty()
         };
         let is_hidden = !self.is_temporary_name(from) && self.is_temporary_name(to);
-        let is_deselected = || from.parent() == to.parent() && is_selected(from) && !is_selected(to);
-        if !is_hidden && !is_deselected() {
-            return Ok(false);
-        }
-
-        match self.stat_stored(mounted.clone()).await {
-            // Only an upload that is still open can be renamed then. Another file could get the name before the rename starts.
-            Err(VfsError::NotFound) => {
-                let (backend, request) = self.request(mounted);
-                backend.stat(&request, false).await.map(|_| false)
-            }
-            found => Ok(found?.file_type == FileType::File),
-        }
+        is_hidden || from.parent() == to.parent() && is_selected(from) && !is_selected(to)
     }
 
     /// Returns whether the account may remove the file at `path`, by a grant or because it has not handed it over.

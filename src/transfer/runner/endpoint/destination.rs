@@ -11,7 +11,7 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::{PrefixHash, Restriction};
 use argosy_util::error::{Explain, Message};
 use argosy_vfs::{Endpoint, FileWriter, TemporaryState, VfsError};
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -411,6 +411,16 @@ impl<'a> Destination<'a> {
         let start = writer.resumed_size();
         progress.store(start, Ordering::Relaxed);
         let copied = async {
+            let is_within_storage = |file: &&StoredFile| file.endpoint.storage().name == endpoint.storage().name;
+            if let Some(file) = content.file().filter(is_within_storage)
+                && start == 0
+                && !self.run.throttle.is_limited()
+                && let Some(sha256) = file.copy_within(content, &mut *writer).boxed().await?
+            {
+                progress.store(content.size(), Ordering::Relaxed);
+                return Ok(sha256);
+            }
+
             // The hash covers the resumed part too, which is read where that is cheaper.
             let mut hash = PrefixHash::default();
             if start > 0

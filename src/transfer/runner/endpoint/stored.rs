@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::path::VirtualPath;
+use argosy_storage::PrefixHash;
 use argosy_util::error::Message;
-use argosy_vfs::{Endpoint, FileVersion, VfsError};
+use argosy_vfs::{Endpoint, FileVersion, FileWriter, VfsError};
 use futures_util::stream;
 use tempfile::NamedTempFile;
 
@@ -79,6 +80,29 @@ impl StoredFile {
             Presence::Same => Ok(()),
             Presence::Different(_) | Presence::Missing => Err(changed()),
         }
+    }
+
+    /// Lets the storage copy the file to `writer`, which writes to the same storage. Returns the SHA-256 if it has.
+    pub(crate) async fn copy_within(
+        &self,
+        content: &Content,
+        writer: &mut dyn FileWriter,
+    ) -> Result<Option<String>, CopyError> {
+        match self.endpoint.copy_within(&self.path, self.version, writer).await {
+            Ok(true) => {}
+            // A read finds out whether the file is still the same.
+            Ok(false) | Err(VfsError::NotFound) => return Ok(None),
+            Err(error) => return Err(CopyError::Write(error)),
+        }
+
+        if let Some(sha256) = self.endpoint.recorded_hash(&self.path, self.version) {
+            self.finish_read(sha256.clone()).await.map_err(CopyError::Read)?;
+            return Ok(Some(sha256));
+        }
+
+        let mut reader = content.open(PrefixHash::default()).await.map_err(CopyError::Read)?;
+        while reader.next_or_continue().await.map_err(CopyError::Read)?.is_some() {}
+        Ok(Some(reader.sha256()))
     }
 
     async fn presence_after_read(&self, sha256: String) -> Result<Presence, Fault> {

@@ -39,6 +39,8 @@ pub struct FileRecord {
     pub stage: Stage,
     /// `None` if some of its content may be another sender's.
     pub version: Option<StoredVersion>,
+    /// The SHA-256 in hexadecimal, if it was computed during the upload.
+    pub sha256: Option<String>,
     /// How far its sender is.
     pub progress: Progress,
     /// The node that takes the next step, unless it is down.
@@ -313,8 +315,8 @@ impl FileRecords {
 
     fn oldest_in_excess(&self, account: ObjectId) -> Option<RecordId> {
         let others = &self.by_account.get(&account)?.others;
-        let (_, oldest) = others.get_min().filter(|_| others.len() > MAX_ACCOUNT_RECORDS)?;
-        Some(oldest.clone())
+        let (_, oldest) = others.get_min()?;
+        (others.len() > MAX_ACCOUNT_RECORDS).then(|| oldest.clone())
     }
 
     fn set_complete_since(&mut self, at: UnixMillis) -> Change {
@@ -396,6 +398,7 @@ mod tests {
                 sender_id: ObjectId::default(),
                 stage,
                 version: None,
+                sha256: None,
                 progress: Progress {
                     size: 1,
                     has_arrived: true,

@@ -128,9 +128,7 @@ impl Uploads {
             };
             let existing = match self.client.cache.take_lookup(caller, &key) {
                 // This is the same as if the file had been opened at the time of the lookup.
-                Some(Lookup::Missing)
-                    if options.truncate && may_create && !is_exclusive && guards.claim.is_none() =>
-                {
+                Some(Lookup::Missing) if options.truncate && may_create && !is_exclusive && guards.claim.is_none() => {
                     self.client.check_parent(&request.mounted).await.map(|()| None)?
                 }
                 _ => self.existing_file(request).await?,
@@ -459,18 +457,16 @@ impl Uploads {
             writers: 0,
         };
 
+        // With its hash, a transfer need not read a file that it copies within the bucket.
+        let may_be_copied = options.is_stored_by_id && !request.mounted.storage.spec.encryption.enabled;
+        let is_hashed = caller.policy.hashes_uploads() || may_be_copied;
+
         let is_staged = options.inspect || !self.client.is_s3();
         let writer = Writer {
             uploads: self.clone(),
             location: info.location.clone(),
             status: Arc::new(Mutex::new(status)),
-            stream: PartStream::new(
-                self.client.clone(),
-                clock,
-                file,
-                is_staged,
-                caller.policy.hashes_uploads(),
-            ),
+            stream: PartStream::new(self.client.clone(), clock, file, is_staged, is_hashed),
             caller,
             mode,
             is_exclusive: options.create && options.exclusive,

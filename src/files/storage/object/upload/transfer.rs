@@ -15,6 +15,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
@@ -34,9 +35,9 @@ use crate::names::ContentName;
 use crate::object::ObjectBackend;
 use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, ListQuery, ObjectError, ObjectVersion};
-use crate::object::copy::copy_request;
+use crate::object::copy::{copied_parts, copy_request};
 use crate::object::download::Reader;
-use crate::object::limits::FIRST_RETRY_DELAY;
+use crate::object::limits::{FIRST_RETRY_DELAY, MAX_COPY_BYTES};
 use crate::object::multipart::{Multipart, Part};
 use crate::object::rename::exists;
 use crate::object::request::{Condition, RawRequest};
@@ -297,6 +298,8 @@ struct Writer {
     memory: Option<MemoryPermit>,
     next_index: usize,
     sending: JoinSet<Result<Part, ObjectError>>,
+    /// Whether the store has made the staged content from another object.
+    is_copied: bool,
 }
 
 impl Writer {
@@ -376,8 +379,46 @@ impl FileWriter for Writer {
         Ok(())
     }
 
+    async fn copy_from(&mut self, source: &MountedPath, version: FileVersion) -> Result<bool, StorageError> {
+        let client = self.client.clone();
+        if !client.is_s3() || version.size == 0 {
+            return Ok(false);
+        }
+        let source = client.head(&client.key_of(source)?).await?;
+        let source = source.filter(|source| FileVersion::of(&source.attributes()) == version);
+        let source = source.ok_or(StorageError::NotFound)?;
+
+        // Garage adds references to the blocks of the source, whatever its size.
+        if client.is_coordinated().await? {
+            if source.size > MAX_COPY_BYTES && !client.is_garage.load(Ordering::Relaxed) {
+                return Ok(false);
+            }
+            let put = client.marked_put(&self.keys.content, Bytes::new(), &self.record.mark);
+            let copy = client.with_source(put.header("x-amz-metadata-directive", "REPLACE"), &source);
+            tokio::try_join!(client.put_unique(copy), self.start())?;
+            self.is_copied = true;
+            return Ok(true);
+        }
+
+        for range in copied_parts(source.size) {
+            self.await_parts(CONCURRENT_PARTS - 1).await?;
+            let client = client.clone();
+            let upload = self.upload_for_parts().clone();
+            let source = source.clone();
+            let index = self.next_index;
+
+            self.next_index += 1;
+            self.sending
+                .spawn(async move { client.copy_part(&upload, index, &source, range).await });
+        }
+        self.await_parts(0).await.map(|()| true)
+    }
+
     async fn finish(mut self: Box<Self>, _verify: bool) -> Result<(), StorageError> {
         let client = self.client.clone();
+        if self.is_copied {
+            return Ok(());
+        }
 
         if client.is_coordinated().await? && self.next_index == 0 {
             let data = std::mem::take(&mut self.buffer).into();
@@ -481,6 +522,7 @@ impl TransferBackend for ObjectBackend {
             memory: None,
             next_index: 0,
             sending: JoinSet::new(),
+            is_copied: false,
         };
 
         // Otherwise the content does not depend on the upload, and a small file is sent at the same time.

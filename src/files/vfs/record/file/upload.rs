@@ -8,7 +8,7 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::names::ContentName;
 use argosy_storage::{
     AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenOptions, OpenResult, Precondition,
-    Published, Request, WritableFile,
+    PrefixHash, Published, Request, WritableFile,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -69,7 +69,6 @@ impl Upload {
         let records = &self.layer.vfs.records;
 
         let can_wait = location.path == location.mounted.path
-            && client.records_arrivals
             && !client.finishes_at_once()
             && self.layer.is_on_route(&location.mounted)
             && records.can_commit()
@@ -176,10 +175,16 @@ impl Upload {
         };
         let client = self.layer.client.as_deref().ok_or_else(contended)?;
         let record = client.new_record(&closing.location, &stored.attributes, stage, closing.tracking.clone());
+        let mut record = record.ok_or_else(contended)?;
+        let hash = stored
+            .hash
+            .as_ref()
+            .filter(|hash| hash.length() == stored.attributes.size);
+        record.sha256 = hash.map(PrefixHash::finish);
         let id = ContentName::parse(content_name).ok_or_else(contended)?.id.to_owned();
 
         let storage = self.layer.vfs.stored(&place.storage)?;
-        match self.add(&id, record.ok_or_else(contended)?, closing).await {
+        match self.add(&id, record, closing).await {
             Ok(true) => {
                 // A node that was paused may find that its content has been archived for lack of a record.
                 if started.elapsed() > ARCHIVE_DELAY / 2 && storage.find(&content).await?.is_none() {

@@ -246,15 +246,18 @@ impl RecordLayer {
             self.settle(&request.mounted).await?;
         }
 
-        let client = self.client.as_ref().filter(|_| self.is_on_route(&request.mounted));
+        let Some(client) = &self.client else {
+            return self.stored.open_for_writing(request, options).await;
+        };
+        let is_on_route = self.is_on_route(&request.mounted);
         let options = &OpenOptions {
-            is_stored_by_id: client.is_some_and(|client| !client.finishes_at_once()),
+            is_stored_by_id: is_on_route && !client.finishes_at_once(),
             ..options.clone()
         };
 
         let file = self.stored.open_for_writing(request, options).await?;
         let opened = file.open_result();
-        if client.is_none() || opened.attributes.is_some() {
+        if !is_on_route || opened.attributes.is_some() {
             return Ok(file);
         }
         let opened = opened.clone();

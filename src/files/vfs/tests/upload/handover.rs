@@ -333,6 +333,12 @@ async fn placeholder_is_replaced_by_its_content_or_removed_with_it() {
     alice.upload("/a", b"content").await.unwrap();
     assert_eq!(inbox.content("/a").await.unwrap(), b"content");
 
+    // The client has missed the response, and tries again.
+    reserving.upload("/c", b"").await.unwrap();
+    for _ in 0..2 {
+        alice.upload("/c", b"content").await.unwrap();
+    }
+
     reserving.upload("/b", b"").await.unwrap();
     alice.start_upload("/b", b"cont").await.abort().await;
     assert_eq!(inbox.content("/b").await, None);

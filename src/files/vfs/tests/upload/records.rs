@@ -11,7 +11,7 @@ use argosy_util::crypto::short_hash;
 
 use super::inbox::Inbox;
 use crate::tests::fixture::{User, path, writing};
-use crate::{AttributeChange, Departure, FileVersion, OpenOptions, VfsError};
+use crate::{AttributeChange, Departure, FileVersion, OpenOptions, Vfs, VfsError};
 
 /// Returns an inbox in which `alice` may do everything but overwrite and delete.
 fn browsable_inbox() -> Inbox {
@@ -267,8 +267,6 @@ async fn every_acknowledged_file_is_published_once_unless_its_removal_was_acknow
 
     for seed in 0..40 {
         let inbox = browsable_inbox();
-        // The removal of a partial upload would count as that of a file.
-        inbox.fixture.update_storage(|storage| storage.keep_partial_uploads = false);
         let users = [inbox.alice.clone(), inbox.other_node("alice")];
         let random = |key: &str, count: usize| short_hash(format!("{seed}/{key}").as_bytes()) as usize % count;
 
@@ -286,7 +284,10 @@ async fn every_acknowledged_file_is_published_once_unless_its_removal_was_acknow
                     file.write_at(0, key.clone().into()).await.ok()?;
                     file.commit().await.ok().map(|()| (Some(key), 0))
                 }
-                4 => user.remove(name).await.ok().map(|()| (None, 1)),
+                4 => {
+                    let withdrawn = Vfs::withdraw(user.vfs.context(&user.session), &path(name)).await;
+                    withdrawn.ok()?.and(Some((None, 1)))
+                }
                 5 | 6 => {
                     let target = NAMES[random(&format!("{key}/target"), 2)];
                     user.rename(name, target, false).await.ok().and(None)

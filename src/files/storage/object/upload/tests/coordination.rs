@@ -279,6 +279,78 @@ async fn content_is_copied_to_a_key_that_may_exist() {
 
 #[tokio::test]
 #[ignore = "needs MinIO"]
+async fn temporary_object_is_copied_within_its_store() {
+    for flavor in [Flavor::coordinated(), Flavor::Minio] {
+        for size in [1000, 11 << 20] {
+            let [node, _] = nodes(flavor);
+            let data = content(size);
+            node.bucket.put("source", &data);
+
+            let source = node.at("source");
+            let target = node.at("target");
+            let version = FileVersion::of(&node.backend.stat(&source, false).await.unwrap());
+            let outdated = FileVersion { size: 1, ..version };
+
+            let mut writer = node.backend.begin_temporary(&target, "name", false).await.unwrap();
+            let refused = writer.copy_from(&source.mounted, outdated).await;
+            assert_eq!(refused, Err(StorageError::NotFound));
+            assert_eq!(writer.copy_from(&source.mounted, version).await, Ok(true));
+            writer.finish(false).await.unwrap();
+
+            // The published object must be recognized as this temporary one.
+            keep_temporaries(&node);
+            node.backend.publish_temporary(&target, "name", false).await.unwrap();
+            node.relay.heal();
+            let state = node.backend.temporary_state(&target, "name").await;
+            assert_eq!(state, Ok(TemporaryState::Consumed), "{flavor:?} {size}");
+            node.assert_content("target", &data);
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn content_is_stored_under_its_id_unless_its_name_is_taken() {
+    const CONTENT: &str = ".argosy-file-0123456789abcdef0123.1-0000000000000001.file";
+
+    for flavor in [Flavor::coordinated(), Flavor::Minio] {
+        for (size, is_taken) in [(1000, false), (1000, true), (11 << 20, false), (11 << 20, true)] {
+            let [node, _] = nodes(flavor);
+            let data = content(size);
+
+            let file = node.try_open("file", "ct").await.unwrap();
+            file.store_as(Some(CONTENT.into())).await;
+            for (index, piece) in data.chunks(1 << 20).enumerate() {
+                let offset = (index as u64) << 20;
+                file.write_at(offset, Bytes::copy_from_slice(piece)).await.unwrap();
+            }
+            if is_taken {
+                node.bucket.put("file", b"other");
+            }
+
+            let Ok(Committed::Published(published)) = file.commit().await else {
+                panic!("{flavor:?} {size} {is_taken}");
+            };
+            assert_eq!(published.content_name.is_none(), is_taken);
+            if !is_taken {
+                assert_eq!(node.bucket.get("file"), None);
+                let target = node.at("file").mounted;
+                let moved = node
+                    .backend
+                    .move_file(&node.at(CONTENT), &target, Move::default())
+                    .await;
+                assert_eq!(moved, Ok(()));
+            }
+
+            node.assert_content("file", &data);
+            assert_eq!(node.bucket.get(CONTENT), None);
+            node.assert_clean();
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
 async fn a_change_that_was_only_seen_is_repeated() {
     let [node, _] = nodes(Flavor::coordinated());
     let request = node.at("file");
