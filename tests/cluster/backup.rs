@@ -148,6 +148,55 @@ fn restore_keeps_state_keys_and_tokens() {
 
 #[test]
 #[ignore = "full: restores a backup"]
+fn restore_finds_an_upload_that_was_waiting_for_its_handover() {
+    let _guard = concurrent_guard();
+    let source = Cluster::start(1);
+    let account = Account::create(&source);
+    account.write_file("in/earlier.tmp", b"");
+    let folder = |name: &str| format!("files:{}/{name}", account.spec["home"]["folder"].as_str().unwrap());
+    let route = ["--from", &folder("in"), "--to", &folder("out"), "--after", "delete"];
+    let create = [
+        &["transfer", "create", "route", "--stable-for", "10s", "--wait"],
+        &route[..],
+    ]
+    .concat();
+    source.cli(0, &create, b"").assert_ok();
+
+    let file = source.path("argosy.backup");
+    let locally = |command: &mut std::process::Command| _ = command.arg("--data").arg(&source.nodes[0].data_dir);
+    backup("create", &file, PASSPHRASE, locally).assert_ok();
+    source
+        .cli(0, &["transfer", "set", "route", "--stable-for", "1h", "--wait"], b"")
+        .assert_ok();
+    let login = Login::new(&source, &account, 0);
+    login.python("abandoned_upload.py", json!({"path": "in/a"})).assert_ok();
+    source.nodes[0].kill();
+
+    let mut target = Cluster::empty();
+    let node = target.next_node();
+    restore(&file, PASSPHRASE, &node).assert_ok();
+    node.start();
+    target.token.clone_from(&source.token);
+    target.nodes.push(node);
+    target.wait_ready(0);
+
+    eventually("the record to be back", limits::START, || {
+        metric(&target, 0, r#"argosy_file_records{stage="handed-over"}"#)
+            .filter(|count| *count == 1.0)
+            .ok_or("no record".into())
+    });
+    Login::new(&target, &account, 0).sftp("ls in/a\n").assert_ok();
+    assert_eq!(account.read_file("in/a"), None);
+
+    target.cli(0, &["storage", "confirm-files", "files"], b"").assert_ok();
+    target.cli(0, &["node", "job", "resume"], b"").assert_ok();
+    eventually("the delivery", limits::START, || {
+        account.read_file("out/a").ok_or("no file".into())
+    });
+}
+
+#[test]
+#[ignore = "full: restores a backup"]
 fn restore_finds_surviving_files_and_remembers_their_backup() {
     let _guard = concurrent_guard();
     let source = Cluster::start(1);

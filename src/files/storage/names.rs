@@ -2,7 +2,7 @@
 
 use argosy_model::catalog::ObjectId;
 use argosy_model::catalog::tables::removals::REMOVED_FOLDER;
-use argosy_model::path::{MAX_COMPONENT_BYTES, fold_case};
+use argosy_model::path::fold_case;
 use argosy_util::crypto::random;
 
 use crate::StorageError;
@@ -62,7 +62,7 @@ pub struct ContentName<'a> {
     pub id: &'a str,
     /// The account that has uploaded it.
     pub sender: ObjectId,
-    /// The name under which it was uploaded, or the end of a long one.
+    /// The name under which it was uploaded.
     pub name: &'a [u8],
 }
 
@@ -83,14 +83,10 @@ impl<'a> ContentName<'a> {
         is_id.then_some(Self { id, sender, name })
     }
 
-    /// Returns the path component.
+    /// Returns the path component, which is too long for a path if the name has more than about 200 bytes.
     pub fn to_bytes(self) -> Vec<u8> {
         let start = format!("{}{}.{}.", Self::PREFIX, self.id, self.sender);
-        let excess = (start.len() + self.name.len()).saturating_sub(MAX_COMPONENT_BYTES);
-
-        let is_within_character = |byte: &&u8| excess > 0 && **byte & 0xc0 == 0x80;
-        let name = self.name[excess..].iter().skip_while(is_within_character);
-        start.bytes().chain(name.copied()).collect()
+        [start.as_bytes(), self.name].concat()
     }
 }
 
@@ -133,23 +129,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn content_name_keeps_the_sender_and_the_end_of_the_name() {
-        let long = format!("{}.csv", "é".repeat(125));
-
-        for name in ["a", "orders.2027.csv", ".hidden", &long] {
+    fn content_name_keeps_the_sender_and_the_name() {
+        for name in ["a", "orders.2027.csv", ".hidden", "é"] {
             let content = ContentName {
                 id: "0123456789abcdef0123",
                 sender: ObjectId::parse("12-00000000000000ff").unwrap(),
                 name: name.as_bytes(),
             };
             let component = content.to_bytes();
-            assert!(component.len() <= MAX_COMPONENT_BYTES);
             assert!(is_reserved(&component) && is_reserved(&component.to_ascii_uppercase()));
-
-            let parsed = ContentName::parse(&component).unwrap();
-            assert_eq!((parsed.id, parsed.sender), (content.id, content.sender));
-            let kept = str::from_utf8(parsed.name).unwrap();
-            assert!(kept == name || name == long && long.ends_with(kept) && kept.len() > 190);
+            assert_eq!(ContentName::parse(&component), Some(content));
         }
 
         assert!(!is_reserved(b".argosy-file-list.txt"));

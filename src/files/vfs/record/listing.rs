@@ -4,11 +4,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use argosy_model::catalog::StoragePath;
-use argosy_model::catalog::tables::file_records::{RecordId, Stage};
+use argosy_model::catalog::tables::file_records::RecordId;
 use argosy_storage::names::ContentName;
 use argosy_storage::{Backend, Entry, FileType, Folder, Request};
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use crate::{Inner, VfsError};
 
@@ -58,11 +59,7 @@ impl Listing {
     /// Returns what the caller sees of a stored entry, if anything.
     fn present(&mut self, mut entry: Entry) -> Option<Entry> {
         if let Some(content) = ContentName::parse(&entry.name) {
-            let Some(name) = self.names.get(content.id) else {
-                self.note_if_stray(&entry.name, content.id);
-                return None;
-            };
-            entry.name = name.clone();
+            entry.name = self.names.get(content.id)?.clone();
         }
 
         if !self.recorded.contains(&entry.name) {
@@ -71,16 +68,20 @@ impl Listing {
         (entry.attributes.file_type != FileType::Partial && self.unlisted.remove(&entry.name)).then_some(entry)
     }
 
-    fn note_if_stray(&self, name: &[u8], id: &str) {
-        let records = self.vfs.records.shared();
-        if records
-            .rows()
-            .get(id)
-            .is_none_or(|record| record.stage == Stage::Missing)
-            && let Ok(path) = self.place.path.join(name)
-        {
-            let content = StoragePath::new(&self.place.storage, &path);
-            self.vfs.records.strays.note(content, self.vfs.clock.now());
+    /// Reports `entry` if it is content without a name, and lists it if that has brought its record back.
+    async fn check_for_stray(&mut self, entry: &Entry) {
+        let content = ContentName::parse(&entry.name).filter(|content| !self.names.contains_key(content.id));
+        let Some(content) = content else { return };
+        let Ok(path) = self.place.path.join(&entry.name) else {
+            return;
+        };
+
+        let stored = StoragePath::new(&self.place.storage, &path);
+        if self.vfs.recover_if_stray(stored, content.id).boxed().await {
+            let name = Bytes::copy_from_slice(content.name);
+            self.names.insert(content.id.to_owned(), name.clone());
+            self.recorded.insert(name.clone());
+            self.unlisted.insert(name);
         }
     }
 
@@ -111,6 +112,9 @@ impl Folder for Listing {
                 return self.next_missed().await.map(Vec::from_iter);
             }
 
+            for entry in &stored {
+                self.check_for_stray(entry).await;
+            }
             let entries = Vec::from_iter(stored.into_iter().filter_map(|entry| self.present(entry)));
             if !entries.is_empty() {
                 return Ok(entries);

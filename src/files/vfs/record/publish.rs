@@ -25,7 +25,7 @@ use crate::storages::archive;
 use crate::{Inner, SystemCaller, VfsError};
 
 /// Names these steps in events.
-const JOB: &str = "handover";
+pub(super) const JOB: &str = "handover";
 /// The folder in the default archive for content that was never acknowledged.
 const UNACKNOWLEDGED_FOLDER: &str = "unacknowledged-uploads";
 /// A transfer no longer expects a file that is published later than this after its time.

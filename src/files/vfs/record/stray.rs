@@ -1,6 +1,6 @@
 //! Gives a record to content that a listing has found without one. No content is deleted for lack of a record.
 //!
-//! If a restore may have lost the record, the file is published. Otherwise its node has failed before it could acknowledge
+//! If a restore may have lost the record, the file is back in its folder at once. Otherwise its node has failed before it could acknowledge
 //! the upload. The sender then repeats that, so the content is archived.
 
 use std::collections::BTreeMap;
@@ -8,14 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::tracking::Tracking;
-use argosy_model::catalog::StoragePath;
 use argosy_model::catalog::tables::file_records::{FileRecord, Progress, RecordChange, Stage};
+use argosy_model::catalog::{StoragePath, TransferSource};
 use argosy_model::clock::UnixMillis;
 use argosy_storage::FileType;
 use argosy_storage::names::ContentName;
 use argosy_util::error::Explain;
 use parking_lot::Mutex;
 
+use super::handover::is_emptied;
+use super::publish::JOB;
 use super::stored_version;
 use crate::{Inner, VfsError};
 
@@ -31,7 +33,7 @@ const MAX_STRAYS: usize = 10_000;
 pub(super) struct Strays(Mutex<BTreeMap<StoragePath, UnixMillis>>);
 
 impl Strays {
-    pub fn note(&self, content: StoragePath, now: UnixMillis) {
+    fn note(&self, content: StoragePath, now: UnixMillis) {
         let mut strays = self.0.lock();
         if strays.len() < MAX_STRAYS {
             strays.entry(content).or_insert(now);
@@ -40,6 +42,78 @@ impl Strays {
 }
 
 impl Inner {
+    /// Deals with `content` that a listing has found. Returns whether it had lost its record, and now has one again.
+    pub(super) async fn recover_if_stray(self: &Arc<Self>, content: StoragePath, id: &str) -> bool {
+        let records = self.records.shared();
+        let now = self.clock.now();
+
+        match records.rows().get(id) {
+            Some(record) if record.stage != Stage::Missing => return false,
+            Some(_) => {}
+            None => {
+                // Until its jobs are resumed, a restored cluster stores nothing under an ID.
+                let is_restored = (self.view)().operational.may_be_copy();
+                let is_lost =
+                    |stored| records.may_have_lost(stored) && (is_restored || stored + PUBLICATION_DELAY <= now);
+                if Tracking::time_of(id).is_some_and(is_lost) && self.adopt(&content).await == Ok(true) {
+                    return true;
+                }
+            }
+        }
+
+        self.records.strays.note(content, now);
+        false
+    }
+
+    /// Lists the folders that transfers empty, which finds the content that a restore has left without records.
+    pub(crate) async fn search_for_strays(self: &Arc<Self>) {
+        let view = (self.view)();
+        for (_, transfer) in view.transfers.iter() {
+            let source = &transfer.spec.source;
+            if let Err(error) = self.search_source(source).await {
+                tracing::warn!(transfer = %transfer.name, %error, "failed to search for uploads that have lost their records");
+            }
+        }
+    }
+
+    async fn search_source(self: &Arc<Self>, source: &TransferSource) -> Result<(), VfsError> {
+        const PAGE_ENTRIES: usize = 1000;
+
+        let view = (self.view)();
+        let Some(storage) = view
+            .storages
+            .get(source.storage.name())
+            .filter(|storage| !storage.spec.is_remote())
+        else {
+            return Ok(());
+        };
+        let files = self.for_job(JOB, storage);
+
+        let mut folders = vec![source.fixed_path()];
+        while let Some(path) = folders.pop() {
+            let is_above_dates = path.components().count() < source.path.components().count();
+            if !is_above_dates && !is_emptied(&view, &StoragePath::new(&source.storage, &path)) {
+                continue;
+            }
+
+            let mut folder = match files.list_in_turn(&path).await {
+                Err(VfsError::NotFound) => continue,
+                folder => folder?,
+            };
+            loop {
+                let entries = folder.next(PAGE_ENTRIES).await?;
+                if entries.is_empty() {
+                    break;
+                }
+                let inner = entries
+                    .iter()
+                    .filter(|entry| entry.attributes.file_type == FileType::Folder);
+                folders.extend(inner.filter_map(|entry| path.join(&entry.name).ok()));
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the strays that have waited for long enough.
     pub(super) fn take_due_strays(&self) -> Vec<StoragePath> {
         let records = self.records.shared();
@@ -63,23 +137,23 @@ impl Inner {
         Vec::from_iter(strays.extract_if(.., is_due).map(|(content, _)| content))
     }
 
-    /// Gives `content` a record, unless it has one by now. After a failure, the next listing finds it again.
-    pub(super) async fn adopt(self: &Arc<Self>, content: &StoragePath) -> Result<(), VfsError> {
+    /// Gives `content` a record, unless it has one by now, and returns whether it did. Otherwise the next listing finds it again.
+    pub(super) async fn adopt(self: &Arc<Self>, content: &StoragePath) -> Result<bool, VfsError> {
         let Some(name) = ContentName::parse(content.path.file_name().unwrap_or_default()) else {
-            return Ok(());
+            return Ok(false);
         };
         if !self.records.catch_up().await {
-            return Ok(());
+            return Ok(false);
         }
 
         let records = self.records.shared();
         let earlier = records.rows().get(name.id);
         if earlier.is_some_and(|record| record.stage != Stage::Missing) {
-            return Ok(());
+            return Ok(false);
         }
         let found = self.stored(&content.storage)?.find(&content.path).await?;
         let Some(file) = found.filter(|found| found.file_type == FileType::File) else {
-            return Ok(());
+            return Ok(false);
         };
 
         let file_name = earlier.and_then(|record| record.place.path.file_name());
@@ -107,7 +181,7 @@ impl Inner {
             expected: earlier.map(|record| record.revision),
             record: Some(record),
         };
-        self.records.commit(vec![change]).await.map(drop)
+        self.records.commit(vec![change]).await
     }
 
     /// Returns as much of a record as the name of its content tells.

@@ -175,7 +175,7 @@ impl Worker {
 
         let is_down = || status.peers.get(&owner).is_none_or(|link| !link.reachable);
         let is_overdue = || self.inner.next_step_time(&known.record) + TAKEOVER_DELAY <= self.inner.clock.now();
-        status.leader == Some(status.node) && (is_down() || is_overdue())
+        is_leader(status) && (is_down() || is_overdue())
     }
 
     fn start_due_steps(&mut self) {
@@ -255,6 +255,16 @@ impl Worker {
     }
 }
 
+fn is_leader(status: &ClusterStatus) -> bool {
+    status.leader == Some(status.node)
+}
+
+/// Returns when a restore or recovery has paused the jobs, if they have not been resumed since.
+fn reset_time(view: &View) -> Option<UnixMillis> {
+    let since = view.operational.pause.as_ref()?.since;
+    view.operational.file_records.may_have_lost(since).then_some(since)
+}
+
 fn count_stages(records: &FileRecords) -> [(&'static str, f64); 3] {
     let count = |is_counted: fn(&Stage) -> bool| {
         let stages = records.rows().values().map(|record| &record.stage);
@@ -273,7 +283,7 @@ impl Vfs {
         for (stage, count) in count_stages(&view.operational.file_records) {
             samples.gauge(
                 "argosy_file_records",
-                "Uploads that have a record: `open` ones wait for their senders, and `handed-over` ones for their publication.",
+                "Uploads that have a record: `open` ones wait for their senders, `handed-over` ones for their publication, and `other` ones are published or about to be removed.",
                 &[("stage", stage)],
                 count,
             );
@@ -292,6 +302,18 @@ impl Vfs {
                 }
             }
         };
+        let search = async {
+            let mut searched = None;
+            loop {
+                let reset = reset_time(&node.view());
+                if reset.is_some() && reset != searched && self.inner.records.can_commit() && is_leader(&node.status())
+                {
+                    searched = reset;
+                    self.inner.search_for_strays().await;
+                }
+                sleep(MAX_SLEEP).await;
+            }
+        };
         let worker = Worker {
             inner: self.inner.clone(),
             node: node.clone(),
@@ -306,6 +328,7 @@ impl Vfs {
         tokio::select! {
             () = worker.run() => {}
             () = clean_up => {}
+            () = search => {}
         }
     }
 

@@ -35,7 +35,7 @@ impl AcknowledgedContent {
 fn different_file() -> VfsError {
     VfsError::Forbidden(Message::hinted(
         "a different file with this name is waiting to be processed",
-        "use another name, or try again when that file is gone",
+        "remove that file first to correct it, or use another name",
     ))
 }
 

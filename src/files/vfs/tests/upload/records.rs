@@ -223,6 +223,36 @@ async fn content_is_published_after_a_restore_has_lost_its_record() {
 }
 
 #[tokio::test]
+async fn file_is_back_in_its_folder_after_a_restore_before_any_job_runs() {
+    let inbox = browsable_inbox();
+    inbox.alice.create_folder("/day").await.unwrap();
+    inbox.alice.upload("/day/a", b"order").await.unwrap();
+    inbox.wait(16).await;
+
+    let listing = inbox.after_restore("alice");
+    assert_eq!(listing.names("/day").await, [("a".to_owned(), 5)]);
+
+    let repeating = inbox.after_restore("alice");
+    repeating.vfs.inner.search_for_strays().await;
+    assert_eq!(repeating.download("/day/a").await.unwrap(), b"order");
+    assert_eq!(
+        repeating.upload("/day/a", b"order").await,
+        Err(VfsError::Denied(Operation::Overwrite))
+    );
+
+    repeating.vfs.follow_records_once().await;
+    assert_eq!(std::fs::read_dir(inbox.fixture.on_disk("day")).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn file_whose_name_leaves_no_room_for_its_id_is_published_at_its_close() {
+    let inbox = Inbox::new();
+    let name = "é".repeat(120);
+    inbox.alice.upload(&format!("/{name}"), b"order").await.unwrap();
+    assert_eq!(inbox.stored_names(), [name]);
+}
+
+#[tokio::test]
 async fn content_that_was_never_acknowledged_is_archived() {
     let inbox = browsable_inbox();
     inbox.alice.upload("/earlier", b"1").await.unwrap();
