@@ -163,6 +163,12 @@ impl Components {
 
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
         metrics::change_requests(samples, &view, now);
+        samples.gauge(
+            "argosy_name_intents",
+            "Changes and renames that nodes of 0.1.0 have in progress. Later versions use `argosy_file_records` instead.",
+            &[],
+            view.operational.intents.running.len() as f64,
+        );
 
         argosy_alerts::report_metrics(samples, &view);
         argosy_auth::lockout::leader::report_metrics(samples, &view, now);
