@@ -21,7 +21,7 @@ use super::publish::JOB;
 use super::stored_version;
 use crate::{Inner, VfsError};
 
-/// How long content is left to the node that has stored it, before it is published.
+/// How long the uploading node has to commit its record, before content without one is published.
 const PUBLICATION_DELAY: Duration = Duration::from_secs(15);
 /// The same before it is archived.
 pub(super) const ARCHIVE_DELAY: Duration = Duration::from_secs(600);

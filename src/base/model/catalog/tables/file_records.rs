@@ -68,7 +68,7 @@ pub enum Stage {
     Published { is_handed_over: bool },
     /// Its sender has withdrawn or replaced it, and the content is about to be deleted.
     Withdrawn { content: VirtualPath },
-    /// Its sender was never told that it has been stored, and the content is about to be archived.
+    /// The upload was never acknowledged, and the content is about to be archived.
     Unacknowledged { content: VirtualPath },
     /// The content was not found. It is published if it turns up, as it does in a folder that has been moved.
     Missing,

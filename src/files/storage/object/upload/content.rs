@@ -78,7 +78,7 @@ impl Writer {
             return Ok(None);
         }
 
-        // Whoever removes the record of the upload would also remove the content that it names.
+        // Cleaning up the record of the upload would also delete the content that it refers to.
         if in_place.is_some() {
             client.delete(&self.stream.file.key).await?;
             self.stream.file.version = Condition::Absent;

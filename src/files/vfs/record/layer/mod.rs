@@ -98,7 +98,7 @@ impl RecordLayer {
         }
     }
 
-    /// Like [`catch_up`](Self::catch_up), before a compare-and-set, which finds out by itself that a record is outdated.
+    /// Like [`catch_up`](Self::catch_up), before a compare-and-set, which fails if the record is outdated.
     async fn catch_up_if_unknown(&self, mounted: &MountedPath) {
         if !self.has_record(mounted) {
             self.catch_up(mounted).await;
