@@ -11,7 +11,7 @@ use argosy_model::health::Unavailability;
 use argosy_util::error::Explain;
 use async_trait::async_trait;
 use bytes::Bytes;
-use rustix::fs::{AtFlags, OFlags, RenameFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 
 use super::PosixSettings;
@@ -109,6 +109,32 @@ impl TemporaryFile {
         Ok((Self { mounted, folder, file }, offset))
     }
 
+    /// Makes the file a clone of this `version` of `source`. Returns `false` if the file system cannot do that.
+    fn share_blocks(
+        &self,
+        context: &OpContext,
+        source: MountedPath,
+        version: FileVersion,
+    ) -> Result<bool, StorageError> {
+        context.posix.faults.check(FaultPoint::Write)?;
+        let source = context.resolve(source, false)?;
+        if FileVersion::of(&source.stat()?.metadata.attributes) != version {
+            return Err(StorageError::NotFound);
+        }
+
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let opened = rustix::fs::openat(source.parent_fd()?, source.name(), flags, Mode::empty());
+        let is_cloned = opened
+            .and_then(|source| sys::os::clone_file(&source, &self.file))
+            .is_ok();
+
+        // A clone that has failed may be there in part, and the source may have grown meanwhile.
+        let size = if is_cloned { version.size } else { 0 };
+        let resized = self.file.set_len(size);
+        resized.map_err(|error| io_error("cloning the file", &error))?;
+        Ok(is_cloned)
+    }
+
     fn write(&self, context: &OpContext, offset: u64, data: &[u8], is_last: bool) -> Result<(), StorageError> {
         let storage = &self.mounted.storage;
         let end = offset + data.len() as u64;
@@ -174,6 +200,22 @@ impl FileWriter for Writer {
             }
         }
         Ok(())
+    }
+
+    async fn copy_from(&mut self, source: &MountedPath, version: FileVersion) -> Result<bool, StorageError> {
+        // Asking takes as long as writing a small file.
+        if version.size < WRITE_BYTES as u64 {
+            return Ok(false);
+        }
+
+        let file = self.file.clone();
+        let source = source.clone();
+        let clone = move |context: &OpContext| file.share_blocks(context, source, version);
+        let is_cloned = self.context.run(&self.file.mounted, clone).await?;
+        if is_cloned {
+            self.offset = version.size;
+        }
+        Ok(is_cloned)
     }
 
     async fn finish(mut self: Box<Self>, _verify: bool) -> Result<(), StorageError> {

@@ -153,3 +153,46 @@ async fn default_archive_is_hidden_and_expires_by_the_day() {
     assert!(kept.iter().all(|file| file.exists()));
     assert!(!fixture.root().join(".argosy-archive/2027-01-01").exists());
 }
+
+#[tokio::test]
+#[ignore = "full: needs root and xfsprogs"]
+async fn transfer_clones_a_file_where_the_file_system_can_full_tier() {
+    const SIZE: usize = 64 << 20;
+
+    let host = tempfile::tempdir().unwrap();
+    let shell = |script: &str| {
+        let status = std::process::Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(&host)
+            .status();
+        assert!(status.unwrap().success(), "{script}");
+    };
+    shell("truncate -s 512M image; mkfs.xfs -q image; mkdir xfs; mount -o loop image xfs");
+
+    {
+        let fixture = Fixture::in_folder(tempfile::tempdir_in(host.path().join("xfs")).unwrap());
+        let vfs = fixture.node_with_hooks(VfsHooks::default());
+        let endpoint = vfs.endpoint("test", (vfs.inner.view)().storages.get("disk").unwrap());
+        let content = Vec::from_iter((0..SIZE).map(|index| (index % 251) as u8));
+        std::fs::write(fixture.on_disk("source"), &content).unwrap();
+
+        let source = path("/alice/source");
+        let target = path("/alice/target");
+        let version = endpoint.version(&source).await.unwrap().unwrap();
+        let free_bytes = || {
+            shell("sync -f xfs");
+            let stats = rustix::fs::statvfs(host.path().join("xfs")).unwrap();
+            stats.f_bfree * stats.f_bsize
+        };
+        let before = free_bytes();
+
+        let mut writer = endpoint.begin(&target, "name", false).await.unwrap();
+        assert_eq!(endpoint.copy_within(&source, version, &mut *writer).await, Ok(true));
+        writer.finish(false).await.unwrap();
+        endpoint.publish(&target, "name", version.size, false).await.unwrap();
+
+        assert!(fixture.read_file("target").unwrap() == content);
+        assert!(before - free_bytes() < SIZE as u64 / 8);
+    }
+    shell("umount -l xfs");
+}

@@ -381,12 +381,23 @@ impl FileWriter for Writer {
 
     async fn copy_from(&mut self, source: &MountedPath, version: FileVersion) -> Result<bool, StorageError> {
         let client = self.client.clone();
-        if !client.is_s3() || version.size == 0 {
+        if version.size == 0 {
             return Ok(false);
         }
         let source = client.head(&client.key_of(source)?).await?;
         let source = source.filter(|source| FileVersion::of(&source.attributes()) == version);
         let source = source.ok_or(StorageError::NotFound)?;
+
+        if !client.is_s3() {
+            let copied = client.copy(&source, copy_request(&self.keys.content, true)).await;
+            self.is_copied = copied.is_ok();
+            return match copied {
+                Err(ObjectError::Precondition) => Err(StorageError::NotFound),
+                // GCS refuses a copy in one request that would take it too long, such as one to another storage class.
+                Err(ObjectError::Status { status, .. }) if status.is_client_error() => Ok(false),
+                copied => Ok(copied.and(client.abort_multipart(&self.record.upload).await.map(|()| true))?),
+            };
+        }
 
         // Garage adds references to the blocks of the source, whatever its size.
         if client.is_coordinated().await? {

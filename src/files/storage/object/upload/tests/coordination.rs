@@ -277,35 +277,48 @@ async fn content_is_copied_to_a_key_that_may_exist() {
     panic!("every new file was staged");
 }
 
+async fn check_copy_within_store(flavor: Flavor) {
+    for size in [1000, 11 << 20] {
+        let [node, _] = nodes(flavor);
+        let data = content(size);
+        node.bucket.put("source", &data);
+
+        let source = node.at("source");
+        let target = node.at("target");
+        let version = FileVersion::of(&node.backend.stat(&source, false).await.unwrap());
+        let outdated = FileVersion { size: 1, ..version };
+
+        let mut writer = node.backend.begin_temporary(&target, "name", false).await.unwrap();
+        let refused = writer.copy_from(&source.mounted, outdated).await;
+        assert_eq!(refused, Err(StorageError::NotFound));
+        assert_eq!(writer.copy_from(&source.mounted, version).await, Ok(true));
+        writer.finish(false).await.unwrap();
+
+        // On S3, the published object must be recognized as this temporary one.
+        keep_temporaries(&node);
+        node.backend.publish_temporary(&target, "name", false).await.unwrap();
+        node.relay.heal();
+        let state = node.backend.temporary_state(&target, "name").await;
+        let expected = match flavor {
+            Flavor::Azurite => TemporaryState::Missing,
+            _ => TemporaryState::Consumed,
+        };
+        assert_eq!(state, Ok(expected), "{flavor:?} {size}");
+        node.assert_content("target", &data);
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs MinIO"]
 async fn temporary_object_is_copied_within_its_store() {
-    for flavor in [Flavor::coordinated(), Flavor::Minio] {
-        for size in [1000, 11 << 20] {
-            let [node, _] = nodes(flavor);
-            let data = content(size);
-            node.bucket.put("source", &data);
+    check_copy_within_store(Flavor::coordinated()).await;
+    check_copy_within_store(Flavor::Minio).await;
+}
 
-            let source = node.at("source");
-            let target = node.at("target");
-            let version = FileVersion::of(&node.backend.stat(&source, false).await.unwrap());
-            let outdated = FileVersion { size: 1, ..version };
-
-            let mut writer = node.backend.begin_temporary(&target, "name", false).await.unwrap();
-            let refused = writer.copy_from(&source.mounted, outdated).await;
-            assert_eq!(refused, Err(StorageError::NotFound));
-            assert_eq!(writer.copy_from(&source.mounted, version).await, Ok(true));
-            writer.finish(false).await.unwrap();
-
-            // The published object must be recognized as this temporary one.
-            keep_temporaries(&node);
-            node.backend.publish_temporary(&target, "name", false).await.unwrap();
-            node.relay.heal();
-            let state = node.backend.temporary_state(&target, "name").await;
-            assert_eq!(state, Ok(TemporaryState::Consumed), "{flavor:?} {size}");
-            node.assert_content("target", &data);
-        }
-    }
+#[tokio::test]
+#[ignore = "full: needs Azurite"]
+async fn temporary_object_is_copied_within_azure_full_tier() {
+    check_copy_within_store(Flavor::Azurite).await;
 }
 
 #[tokio::test]

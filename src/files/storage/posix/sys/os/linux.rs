@@ -156,6 +156,11 @@ pub(crate) fn copy_range(
     rustix::fs::copy_file_range(source, Some(&mut from), target, Some(&mut to), length)
 }
 
+/// Lets the empty file `target` share the blocks of `source`.
+pub(crate) fn clone_file(source: &OwnedFd, target: impl AsFd) -> Result<()> {
+    rustix::fs::ioctl_ficlone(target, source)
+}
+
 /// Sends up to `length` bytes of a file to a socket within the kernel.
 pub(crate) fn send_file(socket: &OwnedFd, file: &OwnedFd, mut offset: u64, length: usize) -> Result<usize> {
     rustix::fs::sendfile(socket, file, Some(&mut offset), length)

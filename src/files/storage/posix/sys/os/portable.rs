@@ -163,6 +163,10 @@ pub(crate) fn copy_range(_source: &OwnedFd, _from: u64, _target: &OwnedFd, _to: 
     Err(Errno::NOTSUP)
 }
 
+pub(crate) fn clone_file(_source: &OwnedFd, _target: impl AsFd) -> Result<()> {
+    Err(Errno::NOTSUP)
+}
+
 pub(crate) fn send_file(_socket: &OwnedFd, _file: &OwnedFd, _offset: u64, _length: usize) -> Result<usize> {
     Err(Errno::NOTSUP)
 }
