@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_cluster::Committed;
 use argosy_model::catalog::{OperationalOp, Outcome, Transaction};
 use argosy_node::NodeHandle;
+use argosy_records::CommitOutcome;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
@@ -19,17 +20,6 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENT_COMMITS: usize = 2;
 /// Each has at most two operations.
 const MAX_BATCH_CHANGES: usize = 256;
-
-/// What has become of a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CommitOutcome {
-    /// This node has applied it.
-    Applied,
-    /// It has had no effect. The view shows why.
-    Rejected,
-    /// It may have taken effect, or may yet.
-    Unknown,
-}
 
 struct Waiting {
     operations: Vec<OperationalOp>,

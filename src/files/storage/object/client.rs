@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use argosy_claims::ClaimError;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Coordination;
 use argosy_util::connection;
@@ -34,7 +35,7 @@ use super::request::{Condition, RawRequest, RawResponse};
 use super::space::{Buffered, FreeSpace, SpaceError};
 use super::transport::Transport;
 use super::upload::transfer::temporary_name;
-use super::{ClaimError, Coordinator, MemoryBudget, wire};
+use super::{Coordinator, MemoryBudget, wire};
 
 /// The folder below the prefix that holds Argosy's own objects.
 const STAGING_FOLDER: &str = ".argosy-staging";

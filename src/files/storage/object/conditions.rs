@@ -1,66 +1,30 @@
-//! Finds out whether a store enforces conditions, and enforces them through the cluster if it does not.
-//!
-//! A node then claims the key of every file that it changes, looks it up and sends the change. The signature of the change expires before the claim
-//! does. Both times are fixed before the claim is requested: that of the signature on the store's clock, and that of the
-//! claim in cluster time. So wherever the node or its request is delayed, the store refuses the change once the claim has
-//! ended. No claim is granted while these clocks differ by more than its margin covers.
-//!
-//! Every change of such a store passes [`Change::run`], which keeps two more rules for Garage:
-//!
-//! - An interrupted PUT or copy can destroy the object that it replaces. So unless its key is free, the content is staged
-//!   and copied, and stays available for a [repair](super::repair) until the copy is acknowledged.
-//! - An interrupted change can be on one server only, where reads may or may not find it. So a change is repeated until
-//!   it is acknowledged, even if a lookup shows its result.
+//! Finds out whether a store enforces conditions, and sends every change under a [claim](argosy_claims) if it does not.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use argosy_model::clock::UnixMillis;
+use argosy_claims::{CLAIM_MARGIN, ClaimError};
 use argosy_model::health::Coordination;
-use argosy_util::backoff;
 use argosy_util::crypto::{random, sha256};
 use argosy_util::error::Message;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use http::{Method, StatusCode};
+use http::Method;
 use parking_lot::Mutex;
-use tokio::time::sleep;
 
-use super::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix, request_error};
+use super::change::{BeforeChange, ClaimedChange, may_be_expiry};
+use super::client::{Client, ObjectError, Provider, request_error};
 use super::coordinator::{KeyGuard, Purpose};
-use super::limits::{BRIEF_RETRY_TIMEOUT, MIN_RESPONSE_TIMEOUT, RETRY_TIMEOUT};
+use super::garage;
+use super::limits::{BRIEF_RETRY_TIMEOUT, RETRY_TIMEOUT};
 use super::probe::marker_key;
-use super::repair::Staged;
 use super::request::{Condition, RawRequest, RawResponse};
-use super::retry::{Failure, Retry};
-use super::upload::RECORD_FOLDER;
-use super::{ClaimError, garage};
-
-/// How long the signature of a change is valid. The time doubles whenever it was too short.
-const SIGNATURE_TTL: Duration = Duration::from_secs(5);
-const MAX_SIGNATURE_TTL: Duration = Duration::from_secs(20);
-/// How long a claim outlasts the signature, for the store to finish the change and for the skew between clocks.
-const CLAIM_MARGIN: Duration = Duration::from_secs(13);
-/// The dates of responses and signatures are in whole seconds.
-const DATE_ERROR: Duration = Duration::from_secs(2);
-/// Maximum number of claims for each [`Purpose`] that a node holds in the folders of one tenant.
-const MAX_TENANT_CLAIMS: usize = 256;
-/// Delays between attempts to get a claim.
-const FIRST_CLAIM_DELAY: Duration = Duration::from_millis(10);
-const MAX_CLAIM_DELAY: Duration = Duration::from_millis(250);
-/// A store checks a signature before it reads the body. A body of up to this size leaves the node together with the head.
-const MAX_CONDITIONAL_BODY_BYTES: usize = 16 * 1024;
-
-/// Runs under the claim, just before each attempt of a change. Fails with `NotFound` once the key has been written.
-pub type BeforeChange<'a> = &'a (dyn Fn() -> BoxFuture<'a, Result<(), ObjectError>> + Sync);
+use super::retry::Retry;
 
 /// A claim that was acquired ahead of its change, which takes it over. An unused one is released with its last clone.
 #[derive(Clone)]
 pub struct EarlyClaim {
     guard: Arc<Mutex<Option<KeyGuard>>>,
-    /// The time until which the store may accept the change.
-    expires: UnixMillis,
     /// Whether a lookup under the claim has found nothing at the key.
     pub is_key_free: bool,
 }
@@ -85,7 +49,7 @@ impl Client {
     }
 
     /// Fails if no claim would be granted because of the store's clock.
-    fn check_clock(&self) -> Result<(), ClaimError> {
+    pub(super) fn check_clock(&self) -> Result<(), ClaimError> {
         let needs_claims = self.coordination.get() == Some(&Coordination::Cluster);
         if needs_claims && self.transport.current().clock_skew().is_some() {
             return Err(ClaimError::ClockSkew);
@@ -178,55 +142,19 @@ impl Client {
         hex::encode(&sha256(format!("{}/{key}", self.bucket).as_bytes())[..16])
     }
 
-    /// Returns `false` for a change that no condition of another can depend on: that of data in the staging folder.
-    fn needs_claim(&self, request: &RawRequest) -> bool {
-        let is_in = |folder| request.key.starts_with(&folder_prefix(&self.staging_key(folder)));
-        request.condition != Condition::Any || !is_in("") || is_in(RECORD_FOLDER)
-    }
-
-    fn begin<'a, 'b>(
-        &'a self,
-        request: &'a RawRequest,
-        before: Option<BeforeChange<'b>>,
-    ) -> Result<Change<'a, 'b>, ObjectError> {
-        let mut change = Change {
-            client: self,
-            request,
-            before,
-            guard: KeyGuard::new(self.coordinator.clone(), self.claim_name(&request.key), random_id()?),
-            retry: Retry::new(request.retry_timeout, self),
-            ttl: SIGNATURE_TTL,
-            was_sent: false,
-            purpose: Purpose::Change,
-            early_expiry: None,
-            staged: None,
-            needs_claim: self.needs_claim(request),
-            is_key_free: false,
-        };
-
-        if let Some(claim) = &request.claim
-            && let Some(guard) = claim.guard.lock().take()
-        {
-            change.guard = guard;
-            change.early_expiry = Some(claim.expires);
-            change.is_key_free = claim.is_key_free;
-        }
-
-        Ok(change)
+    fn new_guard(&self, key: &str) -> Result<KeyGuard, ObjectError> {
+        Ok(KeyGuard::new(&self.coordinator, self.claim_name(key), random_id()?))
     }
 
     /// Makes one attempt to claim `key`.
     pub(super) async fn try_claim(&self, key: &str, purpose: Purpose) -> Option<EarlyClaim> {
         let request = RawRequest::new(Method::HEAD, key);
-        let mut change = self.begin(&request, None).ok()?;
-        change.purpose = purpose;
-        let now = self.transport.clock.now();
-        let expires = self.transport.store_time() + change.ttl;
-        change.claim(now).await.ok()?;
-        let guard = Arc::new(Mutex::new(Some(change.guard)));
+        let mut guard = self.new_guard(key).ok()?;
+        let mut change = ClaimedChange::new(self, &request, &mut guard.charges, purpose);
+        guard.claim.acquire_early(&mut change).await.ok()?;
+
         Some(EarlyClaim {
-            guard,
-            expires,
+            guard: Arc::new(Mutex::new(Some(guard))),
             is_key_free: false,
         })
     }
@@ -238,7 +166,7 @@ impl Client {
         }
 
         // No file has this key, so two renames in opposite directions do not wait for each other.
-        let mut request = RawRequest::new(Method::HEAD, &format!("{source}\0"));
+        let request = RawRequest::new(Method::HEAD, &format!("{source}\0"));
         let (rename, mut target, mut source) = tokio::join!(
             self.try_claim(&request.key, Purpose::Rename),
             self.try_claim(target, Purpose::Change),
@@ -253,13 +181,13 @@ impl Client {
             source = None;
         }
 
-        request.claim = rename;
-        let mut change = self.begin(&request, None)?;
-        change.purpose = Purpose::Rename;
-        change.wait_for_key().await?;
+        let early = rename.and_then(|claim| claim.guard.lock().take());
+        let mut guard = early.map_or_else(|| self.new_guard(&request.key), Ok)?;
+        let mut change = ClaimedChange::new(self, &request, &mut guard.charges, Purpose::Rename);
+        guard.claim.wait_for_permit(&mut change).await?;
 
         Ok(RenameClaims {
-            _rename: Some(change.guard),
+            _rename: Some(guard),
             target,
             source,
         })
@@ -271,262 +199,19 @@ impl Client {
         request: &RawRequest,
         before: Option<BeforeChange<'_>>,
     ) -> Result<RawResponse, ObjectError> {
-        let mut change = self.begin(request, before)?;
-        let response = change.run().boxed().await;
-        drop(change.guard);
-        self.cache.forget(&request.key);
+        let early = request.claim.as_ref().and_then(|claim| claim.guard.lock().take());
+        let is_key_free = early.is_some() && request.claim.as_ref().is_some_and(|claim| claim.is_key_free);
+        let mut guard = early.map_or_else(|| self.new_guard(&request.key), Ok)?;
 
-        if let Some(Staged { content, record }) = change.staged {
-            // An attempt that one site has stored may have discarded the old content.
-            let may_need_repair = response.is_err() && change.was_sent && record.is_some();
-            if !may_need_repair {
-                self.remove_staged(record.into_iter().chain([content.key])).await;
-            }
-        }
+        let mut change = ClaimedChange::new(self, request, &mut guard.charges, Purpose::Change);
+        change.before = before;
+        change.is_key_free = is_key_free;
+        let response = guard.claim.run(&mut change).boxed().await;
+
+        let leftovers = change.into_leftovers(response.is_err());
+        drop(guard);
+        self.cache.forget(&request.key);
+        self.remove_staged(leftovers).await;
         response
     }
-}
-
-/// One coordinated change.
-struct Change<'a, 'b> {
-    client: &'a Client,
-    request: &'a RawRequest,
-    before: Option<BeforeChange<'b>>,
-    guard: KeyGuard,
-    purpose: Purpose,
-    retry: Retry,
-    ttl: Duration,
-    /// The expiry that an [`EarlyClaim`] allows for the first attempt.
-    early_expiry: Option<UnixMillis>,
-    /// Whether an attempt may have taken effect.
-    was_sent: bool,
-    /// What the request writes, as an object in the staging folder.
-    staged: Option<Staged>,
-    needs_claim: bool,
-    /// Whether the [`EarlyClaim`] has shown that nothing is at the key. That holds only for the first attempt.
-    is_key_free: bool,
-}
-
-impl Change<'_, '_> {
-    async fn run(&mut self) -> Result<RawResponse, ObjectError> {
-        // A copy first finds out whether its key is free.
-        let mut may_stage = !self.request.is_copy() && !self.may_write_directly();
-
-        loop {
-            if may_stage && self.needs_free_key() {
-                self.staged = Some(self.client.stage(self.request).boxed().await?);
-            }
-
-            let expires = self.wait_for_key().await?;
-            let has_records = self.client.deletes_recorded_file(self.request).boxed();
-            let (is_absent, has_records) = tokio::try_join!(self.check().boxed(), has_records)?;
-            if has_records {
-                self.client
-                    .record_change(self.request, &self.client.record_name()?)
-                    .boxed()
-                    .await?;
-            }
-
-            let is_free = is_absent && self.request.is_copy() || self.may_write_directly();
-            if self.needs_free_key() && !is_free {
-                may_stage = true;
-                continue;
-            }
-
-            self.is_key_free = false;
-            let failure = match self.send(expires).boxed().await {
-                Ok(response) if self.has_taken_effect(&response).await? => return Ok(response),
-                Ok(response) if self.has_written_key(expires).boxed().await? => return Ok(response),
-                Ok(_) => Failure::temporary(ObjectError::Request(Message::hinted(
-                    "a copy did not take effect",
-                    "synchronize the clocks of the store's servers",
-                ))),
-                Err(failure) => failure,
-            };
-            self.retry.after(failure, self.client).await?;
-        }
-    }
-
-    /// Returns whether an interruption of the next attempt could destroy an object at the key.
-    fn needs_free_key(&self) -> bool {
-        let has_blocks = self.request.body.content_length() >= garage::MIN_BLOCK_BYTES;
-        let is_unsafe =
-            self.request.method == Method::PUT && has_blocks || self.client.may_change_file(self.request, &Method::PUT);
-
-        is_unsafe && self.staged.is_none() && !self.request.is_repair
-    }
-
-    /// Returns whether the next attempt may send its body to the key.
-    fn may_write_directly(&self) -> bool {
-        // A node that is paused within the body could finish it after its claim has ended. A copy has no body.
-        let is_long = self.request.body.content_length() > MAX_CONDITIONAL_BODY_BYTES;
-        self.is_key_free && (!is_long || self.request.condition == Condition::Any)
-    }
-
-    /// Waits until the key may be changed, and returns the time until which the store may accept the change.
-    async fn wait_for_key(&mut self) -> Result<UnixMillis, ClaimError> {
-        if let Some(expires) = self.early_expiry.take()
-            && self.client.transport.store_time() + DATE_ERROR < expires
-            && self.client.check_clock().is_ok()
-        {
-            return Ok(expires);
-        }
-
-        self.is_key_free = false;
-        let mut failures = 0;
-        loop {
-            let now = self.client.transport.clock.now();
-            let expires = self.client.transport.store_time() + self.ttl;
-            let result = if self.needs_claim {
-                self.claim(now).await
-            } else {
-                Ok(())
-            };
-
-            let is_final = matches!(result, Ok(()) | Err(ClaimError::NoQuorum | ClaimError::ClockSkew));
-            if is_final || self.retry.remaining().is_zero() {
-                return result.map(|()| expires);
-            }
-
-            failures += 1;
-            sleep(backoff::jittered(FIRST_CLAIM_DELAY, MAX_CLAIM_DELAY, failures)).await;
-        }
-    }
-
-    async fn claim(&mut self, now: UnixMillis) -> Result<(), ClaimError> {
-        self.client.check_clock()?;
-
-        let cluster = &self.client.coordinator.cluster;
-        if !cluster.has_quorum() {
-            return Err(ClaimError::NoQuorum);
-        }
-        if let Some(tenant) = cluster.tenant_of(&self.client.bucket, &self.request.key) {
-            self.guard.charge(tenant.as_str(), self.purpose, MAX_TENANT_CLAIMS)?;
-        }
-        self.guard.claim(now, now + self.ttl + CLAIM_MARGIN).await
-    }
-
-    async fn look_up(&self) -> Result<Option<RawResponse>, ObjectError> {
-        let timeout = self.retry.remaining();
-        let head = RawRequest::new(Method::HEAD, &self.request.key).retry_for(timeout);
-
-        let limit = if self.retry.failures == 0 {
-            RETRY_TIMEOUT
-        } else {
-            timeout
-        };
-        let found = tokio::time::timeout(limit + MIN_RESPONSE_TIMEOUT, self.client.send_if_exists(head)).await;
-        found.map_err(|_| request_error("timed out"))?
-    }
-
-    /// Returns an empty string if the key is free.
-    async fn etag_at_key(&self) -> Result<String, ObjectError> {
-        self.look_up().await?.map_or(Ok(String::new()), |found| found.etag())
-    }
-
-    /// Fails unless the condition holds, or the key has the result of an earlier attempt. Returns whether a lookup has
-    /// found nothing at the key.
-    async fn check(&self) -> Result<bool, ObjectError> {
-        let request = self.request;
-        let may_avoid_staging = request.is_copy() && self.needs_free_key() && !self.is_key_free;
-        if request.condition == Condition::Any && self.before.is_none() && !may_avoid_staging {
-            return Ok(self.is_key_free);
-        }
-
-        let current = self.look_up().await?;
-        let has_time = |found| {
-            request
-                .modified
-                .is_none_or(|time| ObjectVersion::of("", found).is_ok_and(|found| found.modified <= time))
-        };
-        let is_result = |found: &RawResponse| match &request.result_header {
-            Some((name, value)) => found.header(name) == value,
-            None => request.accepts_own_conflict,
-        };
-
-        let is_delete = request.method == Method::DELETE;
-        match (&request.condition, &current) {
-            (_, Some(found)) if self.was_sent && is_result(found) => return Ok(false),
-            (_, None) if is_delete => {
-                // Deleting again could abort a delivery.
-                let open = self.client.multiparts_before(&request.key, UnixMillis(i64::MAX));
-                if open.boxed().await?.iter().any(|upload| upload.key == request.key) {
-                    return Err(ObjectError::NotFound);
-                }
-            }
-            (Condition::Any, _) | (Condition::Absent, None) => {}
-            (version, Some(found)) if *version == self.client.version_of(found) && has_time(found) => {}
-            _ => return Err(ObjectError::Precondition),
-        }
-
-        if let Some(before) = self.before {
-            before().await?;
-        }
-        Ok(current.is_none())
-    }
-
-    /// Makes one attempt, and extends the claim for as long as that takes.
-    async fn send(&mut self, expires: UnixMillis) -> Result<RawResponse, Failure> {
-        let mut request = self.request.clone();
-        if let Some(staged) = &self.staged {
-            request
-                .headers
-                .retain(|(name, _)| !name.starts_with("x-amz-copy-source"));
-            request = self.client.with_source(request.body(Vec::new()), &staged.content);
-        }
-
-        let transport = &self.client.transport;
-        let was_pending = std::mem::replace(&mut self.guard.is_pending, true);
-        let extend = async {
-            while self.needs_claim {
-                sleep(SIGNATURE_TTL).await;
-                let now = transport.clock.now();
-                let _ = self.guard.claim(now, now + SIGNATURE_TTL + CLAIM_MARGIN).await;
-            }
-            std::future::pending().await
-        };
-        let result = tokio::select! {
-            result = self.client.attempt(&request, Some(expires), &self.retry) => result,
-            never = extend => never,
-        };
-        self.guard.is_pending = was_pending || result.as_ref().is_err_and(|failure| failure.is_pending);
-        match result {
-            Err(failure) if may_be_expiry(&failure.error) && transport.store_time() + DATE_ERROR >= expires => {
-                self.ttl = MAX_SIGNATURE_TTL.min(2 * self.ttl);
-                Err(Failure::temporary(failure.error))
-            }
-            result => {
-                self.was_sent = true;
-                result
-            }
-        }
-    }
-
-    /// Returns whether an acknowledged attempt has taken effect. Garage drops a copy if a server with a faster clock has
-    /// just changed the key.
-    async fn has_taken_effect(&self, response: &RawResponse) -> Result<bool, ObjectError> {
-        if !self.request.is_copy() && self.staged.is_none() {
-            return Ok(true);
-        }
-
-        Ok(self.etag_at_key().await? == response.etag()?)
-    }
-
-    /// Returns whether an acknowledged copy has taken effect although it is not at the key, because another tool has
-    /// collected it. Until its signature `expires`, the claim keeps every other node from writing the key.
-    async fn has_written_key(&self, expires: UnixMillis) -> Result<bool, ObjectError> {
-        let Some(before) = self.before else {
-            return Ok(false);
-        };
-
-        match before().await {
-            Err(ObjectError::NotFound) => Ok(self.client.transport.store_time() < expires),
-            result => result.map(|()| false),
-        }
-    }
-}
-
-/// Returns whether `error` is one with which stores refuse an expired signature.
-fn may_be_expiry(error: &ObjectError) -> bool {
-    matches!(error, ObjectError::Denied { .. }) || error.has_status(StatusCode::BAD_REQUEST)
 }

@@ -1,16 +1,15 @@
-//! Keeps the nodes from changing one key of an object store at the same time.
-//!
-//! Every change of a file holds the *claim* on its key, which Raft grants.
+//! What the object storages of a node share with the other nodes: claims, and the knowledge that a folder is gone.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use argosy_claims::{ClaimError, KeyClaim, Node};
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
-use argosy_util::error::explained;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
@@ -25,33 +24,8 @@ pub(super) enum Purpose {
     Reservation,
 }
 
-/// Why a key cannot be changed now.
-#[explained]
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ClaimError {
-    /// Another operation is changing the key.
-    #[error("another operation is changing this file")]
-    #[hint("try again")]
-    Busy,
-    /// A commit has failed or has an unknown outcome, as during an election.
-    #[error("the cluster did not respond in time")]
-    #[hint("try again")]
-    NotCommitted,
-    /// The node has had no leader for longer than an election takes.
-    #[error("the cluster has no quorum, which this operation needs on this storage")]
-    #[hint("try again later")]
-    NoQuorum,
-    /// The clock of the store differs from cluster time.
-    #[error("the clocks of the servers differ, and this operation depends on them")]
-    #[hint("try again later")]
-    ClockSkew,
-}
-
 /// What a [`Coordinator`] needs from the cluster.
-pub trait ClusterLink: Send + Sync {
-    /// Returns the claims that this node has applied.
-    fn claims(&self) -> Table<Claim>;
-
+pub trait ClusterLink: Node {
     /// Returns the tenant in whose folders an object is.
     fn tenant_of(&self, _bucket: &str, _key: &str) -> Option<Name> {
         None
@@ -66,9 +40,6 @@ pub trait ClusterLink: Send + Sync {
     /// Returns `false` if a commit would fail with [`ClaimError::NoQuorum`].
     fn has_quorum(&self) -> bool;
 
-    /// Proposes `operation`, even if the future is dropped. The future ends when this node has applied it.
-    fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>>;
-
     /// Calls [`Coordinator::note_folder_removal`] on the other nodes that can be reached.
     fn announce_folder_removal(&self) -> BoxFuture<'_, ()>;
 }
@@ -80,11 +51,26 @@ struct Standalone {
     clock: Clock,
 }
 
-impl ClusterLink for Standalone {
+impl Node for Standalone {
     fn claims(&self) -> Table<Claim> {
         self.claims.lock().clone()
     }
 
+    fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
+        self.claims.lock().apply(&operation, UnixMillis(0), &mut Vec::new());
+        ready(Ok(())).boxed()
+    }
+
+    fn now(&self) -> UnixMillis {
+        self.clock.now()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        tokio::time::sleep(duration).boxed()
+    }
+}
+
+impl ClusterLink for Standalone {
     fn clock(&self) -> Clock {
         self.clock.clone()
     }
@@ -97,11 +83,6 @@ impl ClusterLink for Standalone {
         true
     }
 
-    fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
-        self.claims.lock().apply(&operation, UnixMillis(0), &mut Vec::new());
-        ready(Ok(())).boxed()
-    }
-
     fn announce_folder_removal(&self) -> BoxFuture<'_, ()> {
         ready(()).boxed()
     }
@@ -109,7 +90,7 @@ impl ClusterLink for Standalone {
 
 /// Coordinates all object storages of a node with the other nodes.
 pub struct Coordinator {
-    pub(super) cluster: Box<dyn ClusterLink>,
+    pub(super) cluster: Arc<dyn ClusterLink>,
     /// The claims of each actor, counted by the references that their guards hold.
     charges: Mutex<HashMap<(String, Purpose), Arc<()>>>,
     folder_removals: AtomicU64,
@@ -118,13 +99,13 @@ pub struct Coordinator {
 
 impl Default for Coordinator {
     fn default() -> Self {
-        Self::new(Box::<Standalone>::default())
+        Self::new(Arc::<Standalone>::default())
     }
 }
 
 impl Coordinator {
     /// Creates the coordinator of a member of `cluster`.
-    pub fn new(cluster: Box<dyn ClusterLink>) -> Self {
+    pub fn new(cluster: Arc<dyn ClusterLink>) -> Self {
         Self {
             cluster,
             charges: Mutex::default(),
@@ -136,7 +117,7 @@ impl Coordinator {
     /// Creates the coordinator of a process that is in no cluster, and takes `clock` for the cluster time.
     #[cfg(test)]
     pub(super) fn with_clock(clock: Clock) -> Self {
-        Self::new(Box::new(Standalone {
+        Self::new(Arc::new(Standalone {
             clock,
             ..Standalone::default()
         }))
@@ -159,87 +140,45 @@ impl Coordinator {
     }
 }
 
-/// The right of one operation to change one key, once it has called [`claim`](Self::claim). All times are cluster times.
+/// A claim, and the limits towards which it counts.
 pub(super) struct KeyGuard {
-    coordinator: Arc<Coordinator>,
-    key: String,
-    holder: u64,
-    has_proposed: bool,
-    charges: Vec<Arc<()>>,
-    /// Set while the store may be working on a request. The claim is then left to expire instead of being released.
-    pub is_pending: bool,
+    pub claim: KeyClaim,
+    pub charges: Charges,
 }
 
 impl KeyGuard {
-    pub fn new(coordinator: Arc<Coordinator>, key: String, holder: u64) -> Self {
+    pub fn new(coordinator: &Coordinator, key: String, holder: u64) -> Self {
         Self {
-            coordinator,
-            key,
-            holder,
-            has_proposed: false,
-            charges: Vec::new(),
-            is_pending: false,
+            claim: KeyClaim::new(coordinator.cluster.clone(), key, holder),
+            charges: Charges::default(),
         }
     }
+}
 
+/// Counts one claim towards the limits of some actors, until it is dropped.
+#[derive(Default)]
+pub(super) struct Charges(Vec<Arc<()>>);
+
+impl Charges {
     /// Counts the claim once towards the `limit` of `actor` on this node, so that nobody can fill the table of claims.
-    pub fn charge(&mut self, actor: &str, purpose: Purpose, limit: usize) -> Result<(), ClaimError> {
-        let mut charges = self.coordinator.charges.lock();
+    pub fn add(
+        &mut self,
+        coordinator: &Coordinator,
+        actor: &str,
+        purpose: Purpose,
+        limit: usize,
+    ) -> Result<(), ClaimError> {
+        let mut charges = coordinator.charges.lock();
         charges.retain(|_, charge| Arc::strong_count(charge) > 1);
 
         let charge = charges.entry((actor.to_owned(), purpose)).or_default();
-        self.charges.retain(|own| !Arc::ptr_eq(own, charge));
+        self.0.retain(|own| !Arc::ptr_eq(own, charge));
         if Arc::strong_count(charge) > limit {
             return Err(ClaimError::Busy);
         }
 
-        self.charges.push(charge.clone());
+        self.0.push(charge.clone());
         Ok(())
-    }
-
-    /// Acquires or extends the claim. Succeeds if nobody else changes the key before `until`.
-    pub async fn claim(&mut self, now: UnixMillis, until: UnixMillis) -> Result<(), ClaimError> {
-        let cluster = &self.coordinator.cluster;
-        let key = self.key.clone();
-        let holder = self.holder;
-        if self.is_taken(&cluster.claims(), now) {
-            return Err(ClaimError::Busy);
-        }
-
-        self.has_proposed = true;
-        cluster
-            .commit(ClaimOp::Acquire {
-                key: key.clone(),
-                holder,
-                now,
-                until,
-            })
-            .await?;
-        let claims = cluster.claims();
-        let is_granted = claims
-            .get(&key)
-            .is_some_and(|claim| claim.holder == holder && claim.until >= until);
-        #[cfg(feature = "injected-bugs")]
-        let is_granted =
-            is_granted || argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::IgnoreClaim);
-        is_granted.then_some(()).ok_or(ClaimError::Busy)
-    }
-
-    fn is_taken(&self, claims: &Table<Claim>, now: UnixMillis) -> bool {
-        claims
-            .get(&self.key)
-            .is_some_and(|claim| claim.holder != self.holder && now < claim.until)
-    }
-}
-
-impl Drop for KeyGuard {
-    fn drop(&mut self) {
-        let key = std::mem::take(&mut self.key);
-        let holder = self.holder;
-
-        if self.has_proposed && !self.is_pending {
-            drop(self.coordinator.cluster.commit(ClaimOp::Release { key, holder }));
-        }
     }
 }
 
@@ -249,11 +188,11 @@ mod tests {
 
     #[test]
     fn claims_of_a_tenant_leave_room_for_others() {
-        let coordinator = Arc::new(Coordinator::default());
+        let coordinator = Coordinator::default();
         let charge = |tenant: &str, purpose: Purpose| {
-            let mut guard = KeyGuard::new(coordinator.clone(), String::new(), 0);
-            guard.charge(tenant, purpose, 3).ok()?;
-            Some(guard)
+            let mut charges = Charges::default();
+            charges.add(&coordinator, tenant, purpose, 3).ok()?;
+            Some(charges)
         };
         let held = Vec::from_iter((0..=3).filter_map(|_| charge("unit", Purpose::Rename)));
         assert_eq!(held.len(), 3);

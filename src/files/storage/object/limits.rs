@@ -51,10 +51,6 @@ pub const CONCURRENT_RENAMES: usize = 16;
 /// Maximum number of objects in a folder that is renamed. Their keys are held in memory.
 pub const MAX_RENAMED_OBJECTS: usize = 100_000;
 
-/// How far the clock of a store without conditional writes may differ from cluster time. The margin of a claim covers
-/// four times this: twice for a request that fails over to another server, and twice for the node that takes the claim over.
-pub const MAX_STORE_CLOCK_SKEW: Duration = Duration::from_secs(3);
-
 /// How long an upload keeps the claim with which it has found its key free. Another change of that key may wait this long.
 pub const EARLY_CLAIM_TIME: Duration = Duration::from_secs(2);
 

@@ -6,6 +6,7 @@
 mod backend;
 mod budget;
 mod cache;
+mod change;
 mod client;
 mod conditions;
 mod connect;
@@ -36,5 +37,5 @@ mod wire;
 pub use self::backend::ObjectBackend;
 pub use self::budget::MemoryBudget;
 pub use self::connect::{ObjectContext, Unseal};
-pub use self::coordinator::{ClaimError, ClusterLink, Coordinator};
+pub use self::coordinator::{ClusterLink, Coordinator};
 pub use self::transport::RequestObserver;

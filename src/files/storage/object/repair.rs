@@ -9,13 +9,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_claims::ClaimError;
 use futures_util::future::{OptionFuture, join_all};
 use http::Method;
 use serde::{Deserialize, Serialize};
 
 use super::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, folder_prefix};
 use super::conditions::random_id;
-use super::coordinator::{ClaimError, Purpose};
+use super::coordinator::Purpose;
 use super::request::{Condition, RawRequest};
 
 /// Minimum time between two examinations of the records by one node.

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use argosy_claims::ClaimError;
 use argosy_util::task::spawn;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::ClaimError;
 use super::client::Client;
 use super::conditions::random_id;
 use super::coordinator::{KeyGuard, Purpose};
@@ -50,18 +50,21 @@ impl Client {
 
         // No file has this key, so changes of the object do not wait for the reservation.
         let name = self.claim_name(&format!("{key}\0reserved"));
-        let mut guard = KeyGuard::new(self.coordinator.clone(), name, random_id()?);
-        if guard.charge(&owner, Purpose::Reservation, MAX_PER_OWNER).is_err()
-            || guard.charge("/node", Purpose::Reservation, MAX_PER_NODE).is_err()
-            || !self.coordinator.cluster.has_quorum()
-        {
+        let coordinator = &self.coordinator;
+        let mut guard = KeyGuard::new(coordinator, name, random_id()?);
+        let mut charge = |actor, limit| {
+            guard
+                .charges
+                .add(coordinator, actor, Purpose::Reservation, limit)
+                .is_ok()
+        };
+        if !charge(&owner, MAX_PER_OWNER) || !charge("/node", MAX_PER_NODE) || !coordinator.cluster.has_quorum() {
             return Ok(None);
         }
 
-        let clock = self.coordinator.cluster.clock();
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         loop {
-            match guard.claim(clock.now(), clock.now() + TTL).await {
+            match guard.claim.hold_for(TTL).await {
                 Ok(()) => break,
                 Err(ClaimError::Busy) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Err(ClaimError::Busy) => return Err(StorageError::Exists),
@@ -69,9 +72,10 @@ impl Client {
             }
         }
         let renewal = spawn(async move {
+            let _charges = guard.charges;
             loop {
                 sleep(RENEWAL_INTERVAL).await;
-                let _ = guard.claim(clock.now(), clock.now() + TTL).await;
+                let _ = guard.claim.hold_for(TTL).await;
             }
         });
         Ok(Some(Reservation { renewal }))

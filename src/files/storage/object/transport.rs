@@ -14,9 +14,7 @@ use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpService};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::limits::{
-    FAILOVER_TIMEOUT, MAX_RESPONSE_BYTES, MAX_STORE_CLOCK_SKEW, MIN_SEND_BYTES_PER_SECOND, RESPONSE_TIMEOUT,
-};
+use super::limits::{FAILOVER_TIMEOUT, MAX_RESPONSE_BYTES, MIN_SEND_BYTES_PER_SECOND, RESPONSE_TIMEOUT};
 use super::request::RawResponse;
 
 /// Receives the operation, the result and the duration of each attempt of a request.
@@ -59,7 +57,7 @@ impl Endpoint {
     /// Returns how far its clock is ahead of cluster time in milliseconds, if it is too far off for claims.
     pub fn clock_skew(&self) -> Option<i64> {
         let offset = *self.clock_offset.lock();
-        (Duration::from_millis(offset.unsigned_abs()) > MAX_STORE_CLOCK_SKEW).then_some(offset)
+        (Duration::from_millis(offset.unsigned_abs()) > argosy_claims::MAX_CLOCK_SKEW).then_some(offset)
     }
 
     /// Moves the estimate of the clock's offset just far enough to explain `date`, which is in whole seconds. A slow

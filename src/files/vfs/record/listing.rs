@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::StoragePath;
 use argosy_model::catalog::tables::file_records::RecordId;
+use argosy_records::Table;
 use argosy_storage::names::ContentName;
 use argosy_storage::{Backend, Entry, FileType, Folder, Request};
 use async_trait::async_trait;
@@ -34,7 +35,7 @@ impl Listing {
         request: &Request,
         place: StoragePath,
     ) -> Result<Self, VfsError> {
-        let records = vfs.records.shared();
+        let records = vfs.records.applied();
         let mut names = HashMap::new();
         for (id, record) in records.in_folder(&place) {
             if record.stage.unpublished().is_some() {

@@ -1,12 +1,7 @@
 //! The record of an upload, from its close until a transfer has taken it.
 //!
-//! In a folder that a transfer empties, an upload is stored under its ID, and is in that folder through its record. So its
-//! sender renames, repeats or withdraws it with one compare-and-set, which cannot overtake the handover.
-//!
-//! ```text
-//! Open --> HandedOver --> Published --> (the record ends)
-//!   '----> Withdrawn  --> (the content is deleted)
-//! ```
+//! In a folder that a transfer empties, an upload is stored under its ID, and is in that folder through its record.
+//! [`argosy_records`] has the protocol, and this module connects it to the cluster, the storages and the sessions.
 //!
 //! Elsewhere, and without a quorum, an upload is published at its close. Its record then only says whose it is.
 //!
@@ -16,23 +11,23 @@
 //! | `handover` | Says where a file waits for its sender, and for how long |
 //! | `layer`, `listing`, `file` | Show a file that is stored under its ID in its folder |
 //! | `sender` | Records how far a sender is, and tells the transfers |
-//! | `publish` | Takes the next step of one record |
-//! | `stray` | Gives a record to content that has none |
+//! | `stored` | Runs the protocol on a storage |
+//! | `stray` | Finds content that has no record |
 //! | `worker` | Takes the steps that are due |
 
 mod file;
 pub(crate) mod handover;
 pub(crate) mod layer;
 mod listing;
-mod publish;
 mod sender;
+mod stored;
 mod stray;
 pub(crate) mod table;
 mod worker;
 
 use argosy_events::tracking::{FileCopy, LocationRole, Placement, Tracking};
-use argosy_model::catalog::Storage;
 use argosy_model::catalog::tables::file_records::{FileRecord, StoredVersion};
+use argosy_model::catalog::{Kind, ObjectId, Storage, View};
 use argosy_storage::{Attributes, FileVersion};
 
 pub use self::sender::Departure;
@@ -62,6 +57,12 @@ fn describes(record: &FileRecord, storage: &Storage, version: FileVersion) -> bo
         recorded.modified = version.modified;
     }
     is_same_file(storage, recorded, version)
+}
+
+/// Returns the tenant towards whose budget the records of `account` count.
+fn tenant_of(view: &View, account: &str) -> Option<ObjectId> {
+    let tenant = view.objects(Kind::Account).tenant(account)?;
+    Some(view.tenants.get(&tenant)?.id)
 }
 
 fn stored_version(file: &Attributes) -> StoredVersion {

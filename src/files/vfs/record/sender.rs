@@ -8,6 +8,7 @@ use argosy_model::catalog::tables::file_records::{FileRecord, Progress, RecordId
 use argosy_model::catalog::{ObjectId, Operation, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_records::{Known, Table, handed_over};
 use argosy_storage::{Attributes, FileType, FileVersion, Location, NewName};
 use argosy_util::crypto::short_hash;
 use futures_util::future::join_all;
@@ -15,8 +16,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::handover::Handover;
-use super::table::Known;
-use super::{describes, stored_version};
+use super::{describes, stored_version, tenant_of};
 use crate::context::{OpContext, authorize};
 use crate::events::tracking::stored_at;
 use crate::limits::MAX_HANDOVER_DELAY;
@@ -30,15 +30,6 @@ pub enum Departure {
     /// It has closed a connection of a protocol without a logout. It may have missed the last response, so it can still
     /// repeat an upload until a transfer takes the file.
     Close,
-}
-
-/// Returns `stage` after the handover.
-pub(super) fn handed_over(stage: &Stage) -> Stage {
-    match stage.clone() {
-        Stage::Open { content } => Stage::HandedOver { content },
-        Stage::Published { .. } => Stage::Published { is_handed_over: true },
-        other => other,
-    }
 }
 
 impl Inner {
@@ -96,7 +87,7 @@ impl Vfs {
         let now = inner.clock.now();
         let connection = inner.connection_hash(service, peer);
 
-        let tables = [inner.records.shared(), inner.records.local()];
+        let tables = [inner.records.applied(), inner.records.local()];
         let ids = Vec::from_iter(tables.iter().flat_map(|table| table.of_connection(connection)).cloned());
         if ids.is_empty() {
             return None;
@@ -115,6 +106,10 @@ impl OpContext {
             return None;
         }
         self.session.object_id(&(self.inner.view)())
+    }
+
+    pub(super) fn tenant_id(&self) -> Option<ObjectId> {
+        tenant_of(&(self.inner.view)(), &self.session.account_id().to_string())
     }
 
     /// Returns whether the client is done with each file when that arrives.
@@ -160,6 +155,7 @@ impl OpContext {
             tracking_id: tracking.map(|tracking| tracking.id),
             sender: self.session.account_id().to_string(),
             sender_id,
+            tenant: self.tenant_id(),
             stage,
             version: Some(stored_version(file)),
             sha256: None,

@@ -1,4 +1,4 @@
-//! Gives a record to content that a listing has found without one. No content is deleted for lack of a record.
+//! Finds content without a record in listings, and has it adopted. No content is deleted for lack of a record.
 //!
 //! If a restore may have lost the record, the file is back in its folder at once. Otherwise its node has failed before it could acknowledge
 //! the upload. The sender then repeats that, so the content is archived.
@@ -8,17 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::tracking::Tracking;
-use argosy_model::catalog::tables::file_records::{FileRecord, Progress, RecordChange, Stage};
+use argosy_model::catalog::tables::file_records::{FileRecord, Progress, Stage};
 use argosy_model::catalog::{StoragePath, TransferSource};
 use argosy_model::clock::UnixMillis;
+use argosy_records::Table;
 use argosy_storage::FileType;
 use argosy_storage::names::ContentName;
 use argosy_util::error::Explain;
 use parking_lot::Mutex;
 
 use super::handover::is_emptied;
-use super::publish::JOB;
-use super::stored_version;
+use super::stored::{JOB, explain};
+use super::tenant_of;
 use crate::{Inner, VfsError};
 
 /// How long the uploading node has to commit its record, before content without one is published.
@@ -44,7 +45,7 @@ impl Strays {
 impl Inner {
     /// Deals with `content` that a listing has found. Returns whether it had lost its record, and now has one again.
     pub(super) async fn recover_if_stray(self: &Arc<Self>, content: StoragePath, id: &str) -> bool {
-        let records = self.records.shared();
+        let records = self.records.applied();
         let now = self.clock.now();
 
         match records.rows().get(id) {
@@ -116,7 +117,7 @@ impl Inner {
 
     /// Takes the strays that have waited for long enough.
     pub(super) fn take_due_strays(&self) -> Vec<StoragePath> {
-        let records = self.records.shared();
+        let records = self.records.applied();
         let now = self.clock.now();
 
         let is_due = |content: &StoragePath, seen: &mut UnixMillis| {
@@ -142,50 +143,17 @@ impl Inner {
         let Some(name) = ContentName::parse(content.path.file_name().unwrap_or_default()) else {
             return Ok(false);
         };
-        if !self.records.catch_up().await {
-            return Ok(false);
-        }
-
-        let records = self.records.shared();
-        let earlier = records.rows().get(name.id);
-        if earlier.is_some_and(|record| record.stage != Stage::Missing) {
-            return Ok(false);
-        }
-        let found = self.stored(&content.storage)?.find(&content.path).await?;
-        let Some(file) = found.filter(|found| found.file_type == FileType::File) else {
-            return Ok(false);
-        };
-
-        let file_name = earlier.and_then(|record| record.place.path.file_name());
-        let path = content.path.parent().unwrap_or_default();
-        let path = path.join(file_name.unwrap_or(name.name));
+        let path = content.path.parent().unwrap_or_default().join(name.name);
         let path = path.map_err(|error| VfsError::InvalidName(error.explain()))?;
+        let guess = self.reconstruct(name, StoragePath::new(&content.storage, &path));
 
-        let mut record = match earlier {
-            Some(record) => FileRecord::clone(record),
-            None => self.reconstruct(name, StoragePath::new(&content.storage, &path), file.size),
-        };
-        record.place = StoragePath::new(&content.storage, &path);
-        record.version = Some(stored_version(&file));
-        record.node = self.node_id();
-
-        let content = content.path.clone();
-        record.stage = if earlier.is_some() || records.may_have_lost(record.progress.named) {
-            Stage::HandedOver { content }
-        } else {
-            Stage::Unacknowledged { content }
-        };
-
-        let change = RecordChange {
-            id: name.id.to_owned(),
-            expected: earlier.map(|record| record.revision),
-            record: Some(record),
-        };
-        self.records.commit(vec![change]).await
+        let stored = self.stored(&content.storage)?;
+        let protocol = stored.protocol();
+        protocol.adopt(name.id, &content.path, guess).await.map_err(explain)
     }
 
     /// Returns as much of a record as the name of its content tells.
-    fn reconstruct(&self, name: ContentName<'_>, place: StoragePath, size: u64) -> FileRecord {
+    fn reconstruct(&self, name: ContentName<'_>, place: StoragePath) -> FileRecord {
         let view = (self.view)();
         let sender = view.accounts.iter().find(|account| account.id == name.sender);
         let stored = Tracking::time_of(name.id).unwrap_or_else(|| self.clock.now());
@@ -193,13 +161,17 @@ impl Inner {
         FileRecord {
             place,
             tracking_id: sender.as_ref().map(|_| name.id.to_owned()),
-            sender: sender.map(|account| account.name.to_string()).unwrap_or_default(),
+            sender: sender
+                .as_ref()
+                .map(|account| account.name.to_string())
+                .unwrap_or_default(),
+            tenant: sender.and_then(|account| tenant_of(&view, account.name.as_str())),
             sender_id: name.sender,
             stage: Stage::Missing,
             version: None,
             sha256: None,
             progress: Progress {
-                size,
+                size: 0,
                 has_arrived: !view.settings().temporary_names.contains(name.name),
                 named: stored,
                 used: self.clock.now(),

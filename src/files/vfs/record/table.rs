@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use argosy_model::catalog::tables::file_records::{FileRecord, FileRecords, RecordChange, RecordId, Stage};
+use argosy_model::catalog::tables::file_records::{FileRecord, FileRecords, RecordChange, RecordId};
 use argosy_model::catalog::{OperationalOp, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_node::NodeHandle;
+use argosy_records::{CommitOutcome, Known, MAX_ATTEMPTS, Table};
 use argosy_util::error::Message;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -18,43 +19,16 @@ use tokio::time::timeout;
 
 use super::stray::Strays;
 use crate::VfsError;
-use crate::commit_queue::{CommitOutcome, CommitQueue};
+use crate::commit_queue::CommitQueue;
 
 /// The feature level from which records are replicated.
 const FEATURE_LEVEL: u32 = 2;
 /// How long an operation that also works without a quorum waits for one.
 const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a change is tried while others keep changing the record.
-pub(super) const MAX_ATTEMPTS: usize = 8;
 
-/// A record as it was read.
-#[derive(Debug, Clone)]
-pub(crate) struct Known {
-    pub id: RecordId,
-    pub record: Arc<FileRecord>,
-    /// Whether all nodes have it.
-    pub is_shared: bool,
-}
-
-impl Known {
-    /// Returns the change that replaces this version of the record with `record`.
-    pub(super) fn change_to(&self, record: Option<FileRecord>) -> RecordChange {
-        RecordChange {
-            id: self.id.clone(),
-            expected: Some(self.record.revision),
-            record,
-        }
-    }
-
-    /// Returns the change after which the content of an open file is deleted.
-    pub(super) fn withdrawal(&self) -> RecordChange {
-        let mut record = FileRecord::clone(&self.record);
-        if let Stage::Open { content } = record.stage {
-            record.stage = Stage::Withdrawn { content };
-        }
-        record.progress.connection = None;
-        self.change_to(Some(record))
-    }
+/// Returns whether all nodes have the record. One that only this node has is in no log.
+pub(crate) fn is_shared(known: &Known) -> bool {
+    known.record.revision > 0
 }
 
 /// A node's access to the records.
@@ -78,12 +52,31 @@ pub(super) fn contended() -> VfsError {
     VfsError::Busy(Message::hinted("another request is changing this file", "try again"))
 }
 
-fn find_in(records: &FileRecords, id: &RecordId, is_shared: bool) -> Option<Known> {
-    Some(Known {
-        id: id.clone(),
-        record: records.rows().get(id)?.clone(),
-        is_shared,
-    })
+impl Table for Records {
+    fn applied(&self) -> FileRecords {
+        let view = self.queue.as_ref().map(|queue| queue.node.view());
+        view.map(|view| view.operational.file_records.clone())
+            .unwrap_or_default()
+    }
+
+    fn can_commit(&self) -> bool {
+        self.usable_queue().is_some()
+    }
+
+    async fn catch_up(&self) -> bool {
+        match self.usable_queue() {
+            Some(queue) => queue.node.linearize(BRIEF_TIMEOUT).await.is_ok(),
+            None => false,
+        }
+    }
+
+    async fn propose(&self, changes: Vec<RecordChange>) -> CommitOutcome {
+        let Some(queue) = self.usable_queue() else {
+            return CommitOutcome::Unknown;
+        };
+        let operations = changes.into_iter().map(Box::new).map(OperationalOp::FileRecord);
+        queue.commit(operations.collect()).await
+    }
 }
 
 impl Records {
@@ -96,13 +89,6 @@ impl Records {
         }
     }
 
-    /// Returns the replicated records, as far as this node has applied them.
-    pub fn shared(&self) -> FileRecords {
-        let view = self.queue.as_ref().map(|queue| queue.node.view());
-        view.map(|view| view.operational.file_records.clone())
-            .unwrap_or_default()
-    }
-
     /// Returns the records that only this node has.
     pub(super) fn local(&self) -> FileRecords {
         self.local.lock().clone()
@@ -113,44 +99,25 @@ impl Records {
         queue.filter(|queue| queue.has_quorum() && queue.node.feature_level() >= FEATURE_LEVEL)
     }
 
-    /// Returns whether a commit is worth trying.
-    pub fn can_commit(&self) -> bool {
-        self.usable_queue().is_some()
-    }
-
-    /// Waits until this node has the changes that any node has acknowledged. Returns `false` if that is not certain.
-    pub async fn catch_up(&self) -> bool {
-        match self.usable_queue() {
-            Some(queue) => queue.node.linearize(BRIEF_TIMEOUT).await.is_ok(),
-            None => false,
-        }
-    }
-
     pub(super) fn get(&self, id: &RecordId) -> Option<Known> {
-        find_in(&self.local.lock(), id, false).or_else(|| find_in(&self.shared(), id, true))
+        Known::get(&self.local.lock(), id).or_else(|| Known::get(&self.applied(), id))
     }
 
     /// Returns the latest record of a file with the name `place`. A published file may be gone since.
     pub fn at(&self, place: &StoragePath) -> Option<Known> {
-        let at = |records: &FileRecords, is_shared| find_in(records, records.at(place)?.0, is_shared);
-        let candidates = [at(&self.shared(), true), at(&self.local.lock(), false)];
-
-        let rank = |known: &Known| (known.record.stage.unpublished().is_some(), known.record.progress.used);
+        let candidates = [Known::at(&self.applied(), place), Known::at(&self.local.lock(), place)];
+        let rank = |known: &Known| (known.is_unpublished(), known.record.progress.used);
         candidates.into_iter().flatten().max_by_key(rank)
     }
 
     /// Returns the record of the file that has the name `place` and is stored under its ID.
     pub fn unpublished_at(&self, place: &StoragePath) -> Option<Known> {
-        self.at(place)
-            .filter(|known| known.record.stage.unpublished().is_some())
+        Known::at(&self.applied(), place).filter(Known::is_unpublished)
     }
 
     /// Commits `changes` together. Returns `false` if they were rejected. After an error, their outcome is unknown.
     pub(super) async fn commit(&self, changes: Vec<RecordChange>) -> Result<bool, VfsError> {
-        let queue = self.usable_queue().ok_or_else(no_quorum)?;
-        let operations = changes.into_iter().map(Box::new).map(OperationalOp::FileRecord);
-
-        match queue.commit(operations.collect()).await {
+        match self.propose(changes).await {
             CommitOutcome::Applied => Ok(true),
             CommitOutcome::Rejected => Ok(false),
             CommitOutcome::Unknown => Err(no_quorum()),
@@ -171,7 +138,7 @@ impl Records {
                 return Ok(None);
             };
 
-            if !known.is_shared {
+            if !is_shared(&known) {
                 self.put_local(id, Some(changed.clone()));
             } else if !self.commit(vec![known.change_to(Some(changed.clone()))]).await? {
                 continue;
@@ -187,7 +154,7 @@ impl Records {
             for _ in 0..MAX_ATTEMPTS {
                 let change = RecordChange {
                     id: id.clone(),
-                    expected: self.shared().rows().get(id).map(|current| current.revision),
+                    expected: self.applied().rows().get(id).map(|current| current.revision),
                     record: Some(record.clone()),
                 };
                 let is_new = change.expected.is_none();
@@ -200,15 +167,15 @@ impl Records {
             false
         };
 
-        let is_shared = timeout(BRIEF_TIMEOUT, share).await.unwrap_or(false);
-        self.put_local(id, (!is_shared).then_some(record));
+        let is_committed = timeout(BRIEF_TIMEOUT, share).await.unwrap_or(false);
+        self.put_local(id, (!is_committed).then_some(record));
     }
 
     /// Starts to remove the record of a published file. One that stays matches no other file, and expires.
     pub(super) fn forget(&self, known: &Known) {
         self.put_local(&known.id, None);
 
-        if known.is_shared
+        if is_shared(known)
             && let Some(queue) = self.usable_queue()
         {
             let removal = OperationalOp::FileRecord(Box::new(known.change_to(None)));

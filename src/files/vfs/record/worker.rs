@@ -10,14 +10,15 @@ use argosy_model::catalog::{Kind, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
+use argosy_records::{Known, Table};
 use argosy_util::backoff;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::handover::{folder_of, is_emptied};
-use super::sender::handed_over;
-use super::table::Known;
+use super::stored::explain;
+use super::table::is_shared;
 use crate::limits::OWN_UPLOAD_TIME;
 use crate::{Inner, Vfs, VfsError};
 
@@ -67,20 +68,21 @@ impl Inner {
             return Ok(());
         }
 
-        match record.stage {
-            Stage::Published { .. } | Stage::Missing if !known.is_shared => self.records.forget(&known),
-            Stage::Published { .. } | Stage::Missing => _ = self.records.commit(vec![known.change_to(None)]).await?,
-            // This fails if the sender has just used the file.
-            Stage::Open { .. } => {
-                let handed_over = FileRecord {
-                    stage: handed_over(&record.stage),
-                    ..FileRecord::clone(record)
-                };
-                self.records.commit(vec![known.change_to(Some(handed_over))]).await?;
+        let has_storage = (self.view)().storages.get(&record.place.storage).is_some();
+        if !is_shared(&known) {
+            self.records.forget(&known);
+        } else if record.stage.content().is_none() || !has_storage {
+            self.records.commit(vec![known.change_to(None)]).await?;
+        } else if matches!(record.stage, Stage::Open { .. }) {
+            // The handover is rejected if the sender has just used the file.
+            let stored = self.stored(&record.place.storage)?;
+            if stored.protocol().hand_over(&known).await.map_err(explain)? {
+                self.settle(id).await?;
             }
-            _ => {}
+        } else {
+            self.settle(id).await?;
         }
-        self.advance(id).await
+        Ok(())
     }
 
     /// Expires the records that only this node has, and adopts the strays that are due.
@@ -336,7 +338,7 @@ impl Vfs {
     #[cfg(test)]
     pub(crate) async fn follow_records_once(&self) {
         self.inner.clone().clean_up_records().await;
-        for id in self.inner.records.shared().rows().keys() {
+        for id in self.inner.records.applied().rows().keys() {
             let _ = self.inner.step(id).await;
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_claims::{ClaimError, Node};
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
 use argosy_model::catalog::{OperationalOp, StoragePath};
@@ -10,12 +11,13 @@ use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::peers::{CallError, PeerRoute, PeerRouter};
-use argosy_storage::object::{ClaimError, ClusterLink, Coordinator};
+use argosy_records::CommitOutcome;
+use argosy_storage::object::{ClusterLink, Coordinator};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 
-use crate::commit_queue::{CommitOutcome, CommitQueue};
+use crate::commit_queue::CommitQueue;
 
 const ROUTE: PeerRoute<Notice, bool> = PeerRoute::new("object-store-notice");
 /// A member that does not respond to a notice within this time counts as down.
@@ -60,7 +62,7 @@ pub fn coordinator(node: &NodeHandle) -> Arc<Coordinator> {
             view().operational.claims.len() as f64,
         );
     });
-    Arc::new(Coordinator::new(Box::new(Link(CommitQueue::new(node.clone())))))
+    Arc::new(Coordinator::new(Arc::new(Link(CommitQueue::new(node.clone())))))
 }
 
 /// Receives the notices of other members.
@@ -75,11 +77,50 @@ pub fn add_route(router: &mut PeerRouter, coordinator: &Arc<Coordinator>) {
 
 struct Link(Arc<CommitQueue>);
 
-impl ClusterLink for Link {
+impl Node for Link {
     fn claims(&self) -> Table<Claim> {
         self.0.node.view().operational.claims.clone()
     }
 
+    fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
+        let queue = self.0.clone();
+        let committed = queue.commit(vec![OperationalOp::Claim(operation.clone())]);
+
+        async move {
+            match committed.await {
+                CommitOutcome::Applied => {}
+                _ if queue.has_quorum() => return Err(ClaimError::NotCommitted),
+                _ => return Err(ClaimError::NoQuorum),
+            }
+
+            let node = &queue.node;
+            if let ClaimOp::Acquire { key, now, until, .. } = operation
+                && node.feature_level() < FEATURE_LEVEL
+            {
+                let revision = node.view().revision;
+                let notice = Notice::Claimed {
+                    key,
+                    now,
+                    until,
+                    revision,
+                };
+                return notify(node, &notice).await.then_some(()).ok_or(ClaimError::Busy);
+            }
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn now(&self) -> UnixMillis {
+        self.0.node.clock.now()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        tokio::time::sleep(duration).boxed()
+    }
+}
+
+impl ClusterLink for Link {
     fn tenant_of(&self, bucket: &str, key: &str) -> Option<Name> {
         let view = self.0.node.view();
         let has_key = |folder: StoragePath| {
@@ -114,35 +155,6 @@ impl ClusterLink for Link {
 
     fn has_quorum(&self) -> bool {
         self.0.has_quorum()
-    }
-
-    fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
-        let queue = self.0.clone();
-        let committed = queue.commit(vec![OperationalOp::Claim(operation.clone())]);
-
-        async move {
-            match committed.await {
-                CommitOutcome::Applied => {}
-                _ if queue.has_quorum() => return Err(ClaimError::NotCommitted),
-                _ => return Err(ClaimError::NoQuorum),
-            }
-
-            let node = &queue.node;
-            if let ClaimOp::Acquire { key, now, until, .. } = operation
-                && node.feature_level() < FEATURE_LEVEL
-            {
-                let revision = node.view().revision;
-                let notice = Notice::Claimed {
-                    key,
-                    now,
-                    until,
-                    revision,
-                };
-                return notify(node, &notice).await.then_some(()).ok_or(ClaimError::Busy);
-            }
-            Ok(())
-        }
-        .boxed()
     }
 
     fn announce_folder_removal(&self) -> BoxFuture<'_, ()> {

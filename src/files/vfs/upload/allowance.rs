@@ -10,6 +10,7 @@ use argosy_model::access::Access;
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::file_records::Stage;
 use argosy_model::path::VirtualPath;
+use argosy_records::{Known, Table};
 use argosy_storage::{Attributes, FileType, FileVersion, Location, MountedPath, Policy};
 use parking_lot::Mutex;
 
@@ -19,7 +20,7 @@ use crate::context::{OpContext, authorize};
 use crate::events::tracking::stored_at;
 use crate::limits::OWN_UPLOAD_TIME;
 use crate::record::is_same_file;
-use crate::record::table::Known;
+use crate::record::table::is_shared;
 
 /// What an account wants to do with its upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,7 +153,7 @@ impl OpContext {
         let mut paths = std::iter::successors(Some(path.clone()), VirtualPath::parent);
         let may_rename = paths.any(|path| authorize(access, Operation::Rename, &path).is_ok());
         let is_published = record.stage.unpublished().is_none();
-        is_published && is_in_time == Some(true) && !may_rename && known.is_shared && self.inner.records.can_commit()
+        is_published && is_in_time == Some(true) && !may_rename && is_shared(known) && self.inner.records.can_commit()
     }
 
     /// Returns whether renaming a file would keep it from being processed, which needs the permission to delete it.

@@ -18,6 +18,8 @@ use crate::path::VirtualPath;
 
 /// Maximum number of one account's records that have content, and of its other ones.
 pub const MAX_ACCOUNT_RECORDS: usize = 4096;
+/// Maximum number of the records of one tenant's accounts.
+pub const MAX_TENANT_RECORDS: usize = 20_000;
 /// Maximum number of all records.
 pub const MAX_RECORDS: usize = 100_000;
 
@@ -35,6 +37,9 @@ pub struct FileRecord {
     pub sender: String,
     /// The ID of that account.
     pub sender_id: ObjectId,
+    /// The tenant of that account.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<ObjectId>,
     /// Where its content is, and who may change it.
     pub stage: Stage,
     /// `None` if some of its content may be another sender's.
@@ -177,6 +182,7 @@ pub struct FileRecords {
     complete_since: Option<CompleteSince>,
     by_place: OrdMap<PlaceKey, RecordId>,
     by_account: OrdMap<ObjectId, AccountRecords>,
+    by_tenant: OrdMap<ObjectId, usize>,
     by_connection: OrdSet<(u64, RecordId)>,
 }
 
@@ -231,10 +237,15 @@ impl FileRecords {
         })
     }
 
-    /// Returns whether `account` can store another file under its ID.
-    pub fn has_room_for(&self, account: ObjectId) -> bool {
+    /// Returns whether `account` of `tenant` can store another file under its ID.
+    pub fn has_room_for(&self, account: ObjectId, tenant: Option<ObjectId>) -> bool {
         let own = self.by_account.get(&account);
-        self.rows.len() < MAX_RECORDS && own.is_none_or(|own| own.with_content.len() < MAX_ACCOUNT_RECORDS)
+        self.has_room_in(tenant) && own.is_none_or(|own| own.with_content.len() < MAX_ACCOUNT_RECORDS)
+    }
+
+    fn has_room_in(&self, tenant: Option<ObjectId>) -> bool {
+        let count = tenant.and_then(|tenant| self.by_tenant.get(&tenant));
+        self.rows.len() < MAX_RECORDS && count.is_none_or(|count| *count < MAX_TENANT_RECORDS)
     }
 
     /// Returns whether the record of content that was stored at this time may have been lost by a restore.
@@ -269,8 +280,8 @@ impl FileRecords {
         }
 
         let has_room = match record.stage.content() {
-            Some(_) => self.has_room_for(record.sender_id),
-            None => self.rows.len() < MAX_RECORDS,
+            Some(_) => self.has_room_for(record.sender_id, record.tenant),
+            None => self.has_room_in(record.tenant),
         };
         if expected.is_none() && !has_room {
             return Err(Violation::TooManyFileRecords.into());
@@ -333,6 +344,9 @@ impl FileRecords {
         if let Some(connection) = record.progress.connection {
             self.by_connection.insert((connection, id.clone()));
         }
+        if let Some(tenant) = record.tenant {
+            *self.by_tenant.entry(tenant).or_default() += 1;
+        }
         let account = self.by_account.entry(record.sender_id).or_default();
         account.like(&record).insert((record.progress.named, id.clone()));
 
@@ -346,6 +360,11 @@ impl FileRecords {
             }
             if let Some(connection) = record.progress.connection {
                 self.by_connection.remove(&(connection, id.clone()));
+            }
+            if let Some(tenant) = record.tenant
+                && let Some(count @ 2..) = self.by_tenant.remove(&tenant)
+            {
+                self.by_tenant.insert(tenant, count - 1);
             }
 
             let account = self.by_account.entry(record.sender_id).or_default();
@@ -385,6 +404,8 @@ mod tests {
         records: FileRecords,
         changes: Vec<Change>,
         revision: u64,
+        sender_id: ObjectId,
+        tenant: Option<ObjectId>,
     }
 
     impl State {
@@ -395,7 +416,8 @@ mod tests {
                 place: place(path),
                 tracking_id: None,
                 sender: "alice".to_owned(),
-                sender_id: ObjectId::default(),
+                sender_id: self.sender_id,
+                tenant: self.tenant,
                 stage,
                 version: None,
                 sha256: None,
@@ -481,6 +503,27 @@ mod tests {
 
         assert_eq!(state.records.rows().len(), 2 * MAX_ACCOUNT_RECORDS);
         assert!(state.id_at("/in/0").and(state.id_at("/in/19999")).is_some());
+        state.check_restart();
+    }
+
+    #[test]
+    fn accounts_of_a_tenant_leave_room_for_others() {
+        let id = |number: usize| ObjectId::parse(&format!("{number}-0000000000000001")).unwrap();
+        let mut state = State {
+            tenant: Some(id(100)),
+            ..State::default()
+        };
+
+        for number in 0..=MAX_TENANT_RECORDS {
+            let path = format!("/in/{number}");
+            state.sender_id = id(1 + number % 10);
+            assert_eq!(state.put(&path, None, &path, open()), number < MAX_TENANT_RECORDS);
+        }
+        assert!(!state.put("a", None, "/in/a", published()));
+        assert!(state.put("/in/0", Some(1), "/in/0", published()));
+
+        state.tenant = Some(id(101));
+        assert!(state.put("a", None, "/in/a", open()));
         state.check_restart();
     }
 

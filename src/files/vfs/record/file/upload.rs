@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use argosy_events::tracking::Tracking;
-use argosy_model::catalog::tables::file_records::{FileRecord, RecordChange, RecordId, Stage};
+use argosy_model::catalog::tables::file_records::Stage;
 use argosy_model::path::VirtualPath;
+use argosy_records::{Named, NewFile, Table};
 use argosy_storage::names::ContentName;
 use argosy_storage::{
     AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenOptions, OpenResult, Precondition,
@@ -12,14 +13,14 @@ use argosy_storage::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::VfsError;
 use crate::context::OpContext;
 use crate::record::layer::{RecordLayer, Unpublished, place_of};
-use crate::record::stray::ARCHIVE_DELAY;
-use crate::record::table::{Known, MAX_ATTEMPTS, contended};
+use crate::record::stored::explain;
+use crate::record::table::contended;
 
 /// An upload whose commit takes the records into account.
 pub(in crate::record) struct Upload {
@@ -72,7 +73,7 @@ impl Upload {
             && !client.finishes_at_once()
             && self.layer.is_on_route(&location.mounted)
             && records.can_commit()
-            && records.shared().has_room_for(client.sender_id()?)
+            && records.applied().has_room_for(client.sender_id()?, client.tenant_id())
             && !(self.layer.vfs.view)().operational.may_be_copy();
         can_wait.then_some(client)
     }
@@ -165,97 +166,38 @@ impl Upload {
 
     /// Gives the content that the storage has just `stored` its name: through a record, or else by publishing it.
     async fn name(&self, closing: &Closing, stored: &mut Published, content_name: &[u8]) -> Result<(), VfsError> {
-        let started = Instant::now();
-        let place = place_of(&closing.location.mounted);
-        let content = place.path.parent().unwrap_or_default().join(content_name);
-        let content = content.map_err(|_| contended())?;
+        let file = self.describe(closing, stored, content_name).ok_or_else(contended)?;
+        let may_replace = || Ok(!closing.has_precondition && self.may_replace(&closing.location)?);
 
-        let stage = Stage::Open {
-            content: content.clone(),
-        };
-        let client = self.layer.client.as_deref().ok_or_else(contended)?;
-        let record = client.new_record(&closing.location, &stored.attributes, stage, closing.tracking.clone());
-        let mut record = record.ok_or_else(contended)?;
-        let hash = stored
-            .hash
-            .as_ref()
-            .filter(|hash| hash.length() == stored.attributes.size);
-        record.sha256 = hash.map(PrefixHash::finish);
-        let id = ContentName::parse(content_name).ok_or_else(contended)?.id.to_owned();
-
-        let storage = self.layer.vfs.stored(&place.storage)?;
-        match self.add(&id, record, closing).await {
-            Ok(true) => {
-                // A node that was paused may find that its content has been archived for lack of a record.
-                if started.elapsed() > ARCHIVE_DELAY / 2 && storage.find(&content).await?.is_none() {
-                    return Err(contended());
-                }
-                stored.replaced_size = closing.replaced.as_ref().map(|file| file.attributes.size);
-                return Ok(());
+        let storage = self.layer.vfs.stored(&file.record.place.storage)?;
+        match storage.protocol().name(&file, may_replace).await.map_err(explain)? {
+            Named::ByRecord => stored.replaced_size = closing.replaced.as_ref().map(|file| file.attributes.size),
+            Named::Published { replaced_size } => {
+                stored.replaced_size = replaced_size;
+                stored.content_name = None;
             }
-            // The record may yet replace the earlier file, so the content stays.
-            Err(error) if closing.replaced.is_some() => return Err(error),
-            Ok(false) | Err(_) => {}
         }
-
-        let publish = async {
-            let may_replace = || Ok::<_, VfsError>(!closing.has_precondition && self.may_replace(&closing.location)?);
-            if self.layer.vfs.records.unpublished_at(&place).is_some() {
-                if !may_replace()? {
-                    return Err(VfsError::Exists);
-                }
-                self.layer.settle(&closing.location.mounted).await?;
-            }
-
-            let replaced = if may_replace()? {
-                storage.find(&place.path).await?
-            } else {
-                None
-            };
-            storage.rename(&content, &place.path, replaced.is_some()).await?;
-            Ok(replaced.map(|replaced| replaced.size))
-        };
-
-        match publish.await {
-            Ok(replaced_size) => stored.replaced_size = replaced_size,
-            Err(VfsError::Exists) => return storage.remove(&content).await.and(Err(VfsError::Exists)),
-            Err(error) => return Err(error),
-        }
-        stored.content_name = None;
         Ok(())
     }
 
-    /// Commits the record of the upload. Returns `false` if another file has the name, or if there is no room.
-    async fn add(&self, id: &RecordId, record: FileRecord, closing: &Closing) -> Result<bool, VfsError> {
-        let records = &self.layer.vfs.records;
-        let addition = RecordChange {
-            id: id.clone(),
-            expected: None,
-            record: Some(record),
-        };
+    fn describe(&self, closing: &Closing, stored: &Published, content_name: &[u8]) -> Option<NewFile> {
+        let id = ContentName::parse(content_name)?.id;
+        let folder = place_of(&closing.location.mounted).path.parent()?;
 
-        for _ in 0..MAX_ATTEMPTS {
-            let earlier = closing.replaced.as_ref().and_then(|file| records.get(&file.known.id));
-            let earlier = earlier.filter(|known| {
-                let is_in_place = known.record.place == place_of(&closing.location.mounted);
-                is_in_place && matches!(known.record.stage, Stage::Open { .. })
-            });
+        let client = self.layer.client.as_deref()?;
+        let tracking = closing.tracking.clone();
+        let mut record = client.new_record(&closing.location, &stored.attributes, Stage::Missing, tracking)?;
+        let hash = stored.hash.as_ref();
+        let hash = hash.filter(|hash| hash.length() == stored.attributes.size);
+        record.sha256 = hash.map(PrefixHash::finish);
 
-            let mut changes = Vec::from_iter(earlier.as_ref().map(Known::withdrawal));
-            changes.push(addition.clone());
-            if records.commit(changes).await? {
-                return Ok(true);
-            }
-
-            // A listing may have found the content, and given it a record.
-            if let Some(adopted) = records.get(id) {
-                return Ok(!matches!(adopted.record.stage, Stage::Unacknowledged { .. }));
-            }
-            if earlier.is_none() {
-                break;
-            }
-        }
-        Ok(false)
+        Some(NewFile {
+            id: id.to_owned(),
+            content: folder.join(content_name).ok()?,
+            record,
+            started: Tracking::time_of(id)?,
+            replaced: closing.replaced.as_ref().map(|file| file.known.id.clone()),
+        })
     }
 }
 
@@ -320,7 +262,7 @@ impl WritableFile for Upload {
         if let Committed::Published(stored) = &mut committed
             && let Some(content_name) = stored.content_name.clone()
         {
-            self.name(&closing, stored, &content_name).await?;
+            self.name(&closing, stored, &content_name).boxed().await?;
         }
         Ok(committed)
     }

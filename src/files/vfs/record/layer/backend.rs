@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_records::Table;
 use argosy_storage::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, File, Folder, FolderDigest, FsStats, Location,
     LockedUpload, MountedPath, NameLock, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget, PropertyUpdate,
@@ -177,7 +178,7 @@ impl Backend for RecordLayer {
     }
 
     async fn properties_in(&self, request: &Request, mut names: Vec<Bytes>) -> Result<Vec<Bytes>, VfsError> {
-        let records = self.vfs.records.shared();
+        let records = self.vfs.records.applied();
         let folder = place_of(&request.mounted);
 
         for (_, record) in records.in_folder(&folder) {

@@ -8,8 +8,8 @@ mod transfer;
 
 use std::sync::Arc;
 
-use argosy_model::catalog::tables::file_records::{FileRecord, Stage};
 use argosy_model::catalog::{Operation, StoragePath};
+use argosy_records::{Known, MAX_ATTEMPTS, Table};
 use argosy_storage::{
     Attributes, Backend, Caller, ExistingFile, FileType, HiddenUpload, Location, MountedPath, NewName, OpenOptions,
     OpenResult, Request, TrustedPolicy, WritableFile,
@@ -17,8 +17,7 @@ use argosy_storage::{
 
 use super::file::Upload;
 use super::handover::{folder_of, is_emptied};
-use super::sender::handed_over;
-use super::table::{Known, MAX_ATTEMPTS, contended};
+use super::table::contended;
 use crate::context::OpContext;
 use crate::{Inner, VfsError};
 
@@ -149,9 +148,8 @@ impl RecordLayer {
 
     /// Returns whether the client is the sender of `file`, and has not handed it over.
     pub fn is_open_to_client(&self, file: &Unpublished) -> bool {
-        let record = &file.known.record;
         let sender_id = self.client.as_ref().and_then(|client| client.sender_id());
-        matches!(record.stage, Stage::Open { .. }) && sender_id == Some(record.sender_id)
+        sender_id.is_some_and(|account| file.known.is_open_to(account))
     }
 
     /// Publishes the file that waits at `mounted`, if there is one.
@@ -167,7 +165,7 @@ impl RecordLayer {
         self.settle(mounted).await?;
 
         let place = place_of(mounted);
-        let records = self.vfs.records.shared();
+        let records = self.vfs.records.applied();
         let ids = Vec::from_iter(records.below(&place).map(|(id, _)| id));
         for id in ids {
             self.vfs.settle(id).await?;
@@ -325,15 +323,9 @@ impl RecordLayer {
                 return Ok(Some(renamed));
             }
 
-            let mut record = FileRecord {
-                place: place.clone(),
-                progress: client.new_progress(&renamed.location, source.attributes.size, true),
-                node: self.vfs.node_id(),
-                ..FileRecord::clone(&source.known.record)
-            };
-            if record.progress.has_arrived {
-                record.stage = handed_over(&record.stage);
-            }
+            let progress = client.new_progress(&renamed.location, source.attributes.size, true);
+            let mut record = source.known.renamed(place.clone(), progress);
+            record.node = self.vfs.node_id();
 
             let mut changes = Vec::from_iter(replaced.as_ref().map(|file| file.known.withdrawal()));
             changes.push(source.known.change_to(Some(record)));

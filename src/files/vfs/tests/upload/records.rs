@@ -223,6 +223,18 @@ async fn content_is_published_after_a_restore_has_lost_its_record() {
 }
 
 #[tokio::test]
+async fn restore_does_not_undo_a_rename_to_a_temporary_name() {
+    let inbox = Inbox::new();
+    inbox.alice.upload("/a", b"order").await.unwrap();
+    inbox.alice.rename("/a", "/a.tmp", false).await.unwrap();
+    inbox.wait(0).await;
+    assert_eq!(inbox.stored_names(), ["a.tmp"]);
+
+    inbox.alice.rename("/a.tmp", "/b", false).await.unwrap();
+    assert_eq!(inbox.stored_names(), ["b"]);
+}
+
+#[tokio::test]
 async fn file_is_back_in_its_folder_after_a_restore_before_any_job_runs() {
     let inbox = browsable_inbox();
     inbox.alice.create_folder("/day").await.unwrap();
