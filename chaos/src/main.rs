@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use argosy_chaos::invariants::Violation;
 use argosy_chaos::output::{EXIT_CODES, OverallResult, print_findings};
-use argosy_chaos::sim::{Plan, Scenario, SearchConfig, search, transfers};
+use argosy_chaos::sim::{Plan, Scenario, SearchConfig, search, transfers, uploads};
+use argosy_cluster::sim::HarnessError;
 use clap::{Parser, Subcommand};
 
 #[global_allocator]
@@ -25,7 +27,10 @@ enum Mode {
     Sim(SimArgs),
     /// Run the delivery protocol of transfers in the simulation, with faults of the owner at every step
     #[command(after_help = EXIT_CODES)]
-    SimTransfers(SimTransfersArgs),
+    SimTransfers(Seeds),
+    /// Run the records of uploads and the claims with the delivery protocol in the simulation, with faults of any node
+    #[command(after_help = EXIT_CODES)]
+    SimUploads(Seeds),
 }
 
 #[derive(clap::Args)]
@@ -51,8 +56,8 @@ struct SimArgs {
 }
 
 #[derive(clap::Args)]
-struct SimTransfersArgs {
-    /// Number of seeds to run, with about 20 faults each
+struct Seeds {
+    /// Number of seeds to run, with 12 to 24 faults each
     #[arg(long, default_value_t = 20)]
     seeds: u64,
     /// Run only this seed
@@ -63,7 +68,18 @@ struct SimTransfersArgs {
 fn main() -> ExitCode {
     let overall = match Arguments::parse().mode {
         Mode::Sim(sim) => run_seeds(&sim),
-        Mode::SimTransfers(options) => run_sim_transfers(&options),
+        Mode::SimTransfers(seeds) => {
+            let mut total = transfers::Report::default();
+            let run = |seed| transfers::run(&transfers::Plan::new(seed)).map(|report| total.add(report));
+            let overall = seeds.run("sim-transfers", run);
+            overall.max(seeds.conclude(&total, total.check_coverage()))
+        }
+        Mode::SimUploads(seeds) => {
+            let mut total = uploads::Report::default();
+            let run = |seed| uploads::run(&uploads::Plan::new(seed)).map(|report| total.add(report));
+            let overall = seeds.run("sim-uploads", run);
+            overall.max(seeds.conclude(&total, total.check_coverage()))
+        }
     };
     ExitCode::from(overall.exit_code())
 }
@@ -111,23 +127,27 @@ fn run_seeds(sim: &SimArgs) -> OverallResult {
     OverallResult::from_run(&Ok(results.verdict()))
 }
 
-fn run_sim_transfers(options: &SimTransfersArgs) -> OverallResult {
-    let mut overall = OverallResult::Passed;
-    let mut total = transfers::Report::default();
-    for seed in options.seed.map_or(1..=options.seeds, |seed| seed..=seed) {
-        match transfers::run(&transfers::Plan::new(seed)) {
-            Ok(report) => total.add(report),
-            Err(violations) => {
-                println!("seed {seed} failed; replay: cargo run -p argosy-chaos -- sim-transfers --seed {seed}");
+impl Seeds {
+    /// Calls `run` with each seed, and prints the violations with the command that replays them.
+    fn run(&self, mode: &str, mut run: impl FnMut(u64) -> Result<(), Vec<Violation>>) -> OverallResult {
+        let mut overall = OverallResult::Passed;
+        for seed in self.seed.map_or(1..=self.seeds, |seed| seed..=seed) {
+            if let Err(violations) = run(seed) {
+                println!("seed {seed} failed; replay: cargo run -p argosy-chaos -- {mode} --seed {seed}");
                 print_findings(&violations, &[]);
                 overall = OverallResult::Violated;
             }
         }
+        overall
     }
-    println!("{total}");
-    if let (None, Err(error)) = (options.seed, total.check_coverage()) {
-        println!("not checked: {error}; run more seeds");
-        return overall.max(OverallResult::NotRun);
+
+    /// Prints the statistics, and whether the seeds have covered too little.
+    fn conclude(&self, total: &impl std::fmt::Display, coverage: Result<(), HarnessError>) -> OverallResult {
+        println!("{total}");
+        if let (None, Err(error)) = (self.seed, coverage) {
+            println!("not checked: {error}; run more seeds");
+            return OverallResult::NotRun;
+        }
+        OverallResult::Passed
     }
-    overall
 }

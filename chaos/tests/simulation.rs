@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use argosy_chaos::sim::{Plan, Scenario, run, transfers};
+use argosy_chaos::sim::{Plan, Scenario, run, transfers, uploads};
 
 fn short_plan(seed: u64) -> Plan {
     Plan {
@@ -24,6 +24,12 @@ fn same_seed_gives_same_run() {
 fn same_seed_gives_same_transfers() {
     let plan = transfers::Plan::new(1);
     assert_eq!(transfers::run(&plan).unwrap(), transfers::run(&plan).unwrap());
+}
+
+#[test]
+fn same_seed_gives_same_uploads() {
+    let plan = uploads::Plan::new(1);
+    assert_eq!(uploads::run(&plan).unwrap(), uploads::run(&plan).unwrap());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use argosy_chaos::invariants::{self, Violation};
-use argosy_chaos::sim::{Fault, Plan, SearchConfig, search, transfers};
+use argosy_chaos::sim::{Fault, Plan, SearchConfig, search, transfers, uploads};
 use argosy_cluster::injected_bugs::{Bug, ENV_VAR, inject};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -226,6 +226,37 @@ fn rename_before_commit_is_caught_in_simulation() {
     println!("{bug}: {}", violations[0]);
 }
 
+/// The bugs in the records and the claims, each with a part of the message that shows it.
+const UPLOAD_BUGS: [(&str, uploads::Bug, &str); 2] = [
+    (
+        "publish-before-handover",
+        uploads::Bug::PublishBeforeHandover,
+        "is_withdrawn: true",
+    ),
+    (
+        "release-claim-early",
+        uploads::Bug::ReleaseClaimEarly,
+        "between a check and its request",
+    ),
+];
+
+#[test]
+fn bugs_in_records_and_claims_are_caught_in_simulation() {
+    let _serial = lock_serial();
+    for (name, bug, symptom) in UPLOAD_BUGS {
+        let catch = |seed| {
+            let mut plan = uploads::Plan::new(seed);
+            plan.bug = Some(bug);
+            let mut violations = uploads::run(&plan).err()?.into_iter();
+            Some((seed, violations.find(|violation| violation.message.contains(symptom))?))
+        };
+
+        let (seed, violation) = (1..=MAX_SEEDS).find_map(catch).expect(name);
+        uploads::run(&uploads::Plan::new(seed)).unwrap();
+        println!("{name}: seed {seed}: {violation}");
+    }
+}
+
 /// Fails instead of skipping when root or network namespaces are unavailable, because the test would check nothing.
 #[test]
 fn injected_bugs_are_caught_on_real_nodes() {
@@ -269,6 +300,7 @@ fn readme_lists_all_invariants_and_injected_bugs() {
             .map(|(bug, _, invariant)| ((*bug).to_owned(), (*invariant).to_owned())),
     );
     tested.insert((DELIVERY_BUG.0.to_owned(), DELIVERY_BUG.1.to_owned()));
+    tested.extend(UPLOAD_BUGS.map(|(bug, ..)| (bug.to_owned(), DELIVERY_BUG.1.to_owned())));
     let rows = readme_rows("Injected bugs").into_iter();
     let documented: BTreeSet<_> = rows
         .flat_map(|(bug, expected_invariants)| {

@@ -9,6 +9,7 @@ mod report;
 mod run;
 mod search;
 pub mod transfers;
+pub mod uploads;
 
 pub use faults::Fault;
 pub use report::{RunTrace, page};

@@ -24,7 +24,7 @@ use crate::OwnerFault;
 use crate::invariants::{Violation, exactly_once};
 
 /// Number of nodes.
-const NODES: u64 = 3;
+pub(super) const NODES: u64 = 3;
 /// Number of faults that a seed tries to inject.
 const FAULTS_PER_SEED: u64 = 24;
 /// Time for the owner to reach the step at which a fault is due. After that, the fault is left out.
@@ -233,17 +233,35 @@ pub fn run(plan: &Plan) -> Result<Report, Vec<Violation>> {
     }
 }
 
+/// Creates a cluster without nodes.
+pub(super) fn new_cluster(seed: u64) -> SimCluster {
+    let config = SimConfig {
+        heartbeat: HEARTBEAT_INTERVAL,
+        snapshot_interval: 1_000,
+        trailing_logs: TRAILING_LOGS,
+        state_check_interval: Duration::from_secs(5),
+        sync_latency: SYNC_LATENCY,
+        ack_before_sync: false,
+    };
+    SimCluster::new(seed, config)
+}
+
+/// Starts the nodes, and waits until all are voters.
+pub(super) async fn form_cluster(cluster: &SimCluster) -> Result<(), HarnessError> {
+    for id in 1..=NODES {
+        cluster.add_node::<Registers<2>>(id);
+        cluster.start(id).await?;
+    }
+
+    cluster.bootstrap(1).await?;
+    for id in 2..=NODES {
+        faults::finish_joining(cluster, id, true).await;
+    }
+    Ok(())
+}
+
 impl Simulation {
     fn new(plan: Plan) -> Arc<Self> {
-        let config = SimConfig {
-            heartbeat: HEARTBEAT_INTERVAL,
-            snapshot_interval: 1_000,
-            trailing_logs: TRAILING_LOGS,
-            state_check_interval: Duration::from_secs(5),
-            sync_latency: SYNC_LATENCY,
-            ack_before_sync: false,
-        };
-
         let state = State {
             rng: SimRng::new(plan.seed.wrapping_mul(31)),
             storage: Storage::default(),
@@ -257,7 +275,7 @@ impl Simulation {
         };
 
         Arc::new(Self {
-            cluster: SimCluster::new(plan.seed, config),
+            cluster: new_cluster(plan.seed),
             state: Mutex::new(state),
             plan,
         })
@@ -280,15 +298,7 @@ impl Simulation {
     }
 
     async fn execute(self: Arc<Self>) -> Result<(Report, Vec<Violation>), HarnessError> {
-        for id in 1..=NODES {
-            self.cluster.add_node::<Registers<2>>(id);
-            self.cluster.start(id).await?;
-        }
-
-        self.cluster.bootstrap(1).await?;
-        for id in 2..=NODES {
-            faults::finish_joining(&self.cluster, id, true).await;
-        }
+        form_cluster(&self.cluster).await?;
 
         let simulation = self.clone();
         sim::spawn(async move {
