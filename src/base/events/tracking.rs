@@ -12,10 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::Event;
 
-/// How long after its placement a file may have been modified and still be the same, in milliseconds. Clients set times
-/// afterwards, and a storage has its own clock.
-const MODIFICATION_MARGIN: i64 = 60_000;
-
 /// What every event about a file says about its identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tracking {
@@ -142,14 +138,6 @@ pub struct FileCopy {
     pub since: UnixMillis,
 }
 
-impl FileCopy {
-    /// Returns whether a file of `size` that was last written at `written` can be this copy. Otherwise another program has
-    /// replaced it.
-    pub fn matches(&self, size: u64, written: UnixMillis) -> bool {
-        self.size == size && written.0 <= self.since.0 + MODIFICATION_MARGIN
-    }
-}
-
 /// The file that is at a location.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
@@ -189,7 +177,10 @@ pub trait Tracker: Send + Sync {
     async fn sent_by(&self, account: ObjectId, after: Option<&str>) -> Option<TrackedFiles>;
 
     /// Returns the file `id`, with everything that this node has recorded so far.
-    async fn file(&self, id: &str) -> Option<TrackedFile>;
+    ///
+    /// # Errors
+    /// Fails while the index is being rebuilt. A decision that depends on the file must then wait.
+    async fn file(&self, id: &str) -> Result<Option<TrackedFile>, NotIndexed>;
 
     /// Returns the partners that have sent the files `ids`, or the files from which these archives and markers were made.
     /// While a partner is disabled, it waits until the index can tell.

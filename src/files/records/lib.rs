@@ -12,6 +12,9 @@
 //! is published once, because that consumes its content. In a bucket it takes a copy and a deletion, so whatever changes a
 //! name must first [settle](Protocol::settle) the record that has it.
 //!
+//! A record can be committed while its content is still being stored. It then has no version, and gets that before its
+//! content is moved.
+//!
 //! This crate has no runtime, clock or random numbers, so the deterministic simulation runs the same code as a node.
 
 #![allow(
@@ -116,8 +119,14 @@ pub trait Storage {
     /// Returns the cluster time.
     fn now(&self) -> UnixMillis;
 
+    /// Returns whether files can be changed without a quorum.
+    fn works_without_quorum(&self) -> bool;
+
     /// Returns the regular file at `path`.
     async fn find(&self, path: &VirtualPath) -> Result<Option<StoredFile>, Self::Error>;
+
+    /// Returns whether anything is at `path`, which is probably free.
+    async fn is_taken(&self, path: &VirtualPath) -> Result<bool, Self::Error>;
 
     /// Moves a file. If that is interrupted, the file may have both names.
     async fn rename(&self, from: &VirtualPath, to: &VirtualPath, replaces: bool) -> Result<Renamed, Self::Error>;

@@ -58,6 +58,7 @@ impl<T: Table, S: Storage> Protocol<'_, T, S> {
             let next = self.take_step(&known).await?;
             if self.commit(vec![known.change_to(next.clone())]).await?
                 && let Some(record) = next
+                && (record.stage != known.record.stage || record.place != known.record.place)
             {
                 self.storage.report_step(&record);
             }
@@ -126,6 +127,15 @@ impl<T: Table, S: Storage> Protocol<'_, T, S> {
         let mut record = FileRecord::clone(&known.record);
         let path = &known.record.place.path;
         let size = record.progress.size;
+
+        // Without a version, a file under the name cannot be this one.
+        if record.version.is_none() {
+            record.version = self.storage.find(content).await?.map(|found| found.version);
+            if record.version.is_none() {
+                record.stage = Stage::Missing;
+            }
+            return Ok(record);
+        }
 
         if self.move_content(content, path, size).await? == Renamed::TargetExists {
             let folder = path.parent().unwrap_or_default();

@@ -66,6 +66,8 @@ pub struct Capabilities {
     pub properties: bool,
     /// Writing to a published file. Without it, the caller makes an edit by uploading a changed copy.
     pub edits_in_place: bool,
+    /// Changing a file without a quorum. A bucket knows this once it has been written to.
+    pub changes_without_quorum: bool,
 }
 
 /// The result of a rename or a hard link.
@@ -113,6 +115,11 @@ pub trait Backend: TransferBackend {
     /// Returns the attributes of the client's own upload at the path, or else of the published entry, or else of the
     /// owner's [partial](crate::FileType::Partial) upload. Follows a final symbolic link if `follow` is set.
     async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, StorageError>;
+
+    /// Like [`stat`](Self::stat) without following a link, for a name that is probably free. A bucket then answers sooner.
+    async fn stat_target(&self, request: &Request) -> Result<Attributes, StorageError> {
+        self.stat(request, false).await
+    }
 
     /// Opens a folder. The listing includes the client's own uploads and never the staging folder.
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError>;

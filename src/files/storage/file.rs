@@ -171,6 +171,12 @@ pub trait File: Any + Send + Sync {
     }
 }
 
+/// The result of [`WritableFile::promise_content`].
+pub struct PromisedContent {
+    /// The hash of all of it, if uploads are hashed.
+    pub hash: Option<PrefixHash>,
+}
+
 /// A file that is open for writing.
 ///
 /// The VFS ends it with one call of [`commit`](Self::commit), [`release`](Self::release) or [`Resumable::suspend`], and
@@ -234,6 +240,12 @@ pub trait WritableFile: File {
     /// That is not done if something else has the file's name by then, or if another handle still writes in place. A
     /// large upload can keep the name that it had when it began. [`Published::content_name`] has the outcome.
     async fn store_as(&self, _content_name: Option<Bytes>) {}
+
+    /// Promises that the commit stores the content as [`store_as`](Self::store_as) has asked, without looking at the file's
+    /// name. The caller can then record the file at the same time. A bucket does so for a small file, whose commit is slow.
+    async fn promise_content(&self) -> Option<PromisedContent> {
+        None
+    }
 
     /// Ends all changes to an upload, through any handle, and makes all of it readable through this one. The commit then
     /// publishes exactly that content.

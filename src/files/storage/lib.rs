@@ -9,6 +9,7 @@ mod digest;
 pub mod encrypted;
 mod error;
 mod file;
+pub mod identity;
 pub mod limits;
 pub mod names;
 pub mod object;
@@ -34,7 +35,8 @@ pub use buffers::{BufferPool, Chunk};
 pub use digest::FolderDigest;
 pub use error::StorageError;
 pub use file::{
-    Committed, ExistingFile, File, FileId, FileState, HiddenUpload, OpenResult, Published, Resumable, WritableFile,
+    Committed, ExistingFile, File, FileId, FileState, HiddenUpload, OpenResult, PromisedContent, Published, Resumable,
+    WritableFile,
 };
 pub use prefix_hash::PrefixHash;
 pub use probe::{ProbeError, ProbeTarget, Sharing};

@@ -62,6 +62,7 @@ use bytes::Bytes;
 use context::{MountRelation, OpContext, check_new_name};
 pub use events::audit::failed_outcome;
 pub use events::tracking::PendingTransfers;
+pub use events::tracking::is_logged_copy;
 use file::{BackendFile, FileKind, OpenFileInner};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;

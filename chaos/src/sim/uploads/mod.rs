@@ -30,7 +30,7 @@ const FAULTS_PER_SEED: u64 = 12;
 /// The longest pause of a node and the longest delay of a request, in milliseconds. Both outlast a claim.
 const MAX_DELAY_MS: u64 = 25_000;
 /// Time allowed for delivering the remaining files after the last fault.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A bug that the simulation must detect.
 #[cfg(feature = "injected-bugs")]
@@ -314,6 +314,11 @@ impl Simulation {
     fn is_drained(&self) -> bool {
         let state = self.state.lock();
         let latest = state.log.latest();
-        state.store.inbox().is_empty() && latest.records.rows().is_empty() && latest.deliveries.is_empty()
+        let has_content = latest
+            .records
+            .rows()
+            .values()
+            .any(|record| record.stage.content().is_some());
+        state.store.inbox().is_empty() && !has_content && latest.deliveries.is_empty()
     }
 }

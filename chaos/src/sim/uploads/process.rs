@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, pending};
 
 use super::log::{Operation, Replica};
-use super::store::Store;
+use super::store::{Store, StoreKind};
 use super::{Occurrence, Simulation};
 use crate::sim::limits::ATTEMPT_TIMEOUT;
 use crate::sim::machine::{Put, Registers, RegistersView};
@@ -231,7 +231,17 @@ impl argosy_records::Table for Process {
     }
 
     async fn propose(&self, changes: Vec<RecordChange>) -> CommitOutcome {
-        self.submit(Operation::Records(changes)).await
+        let added = changes.iter().find(|change| change.expected.is_none());
+        let upload = added.and_then(|change| change.id.parse().ok());
+
+        let outcome = self.submit(Operation::Records(changes)).await;
+        if let Some(upload) = upload
+            && outcome == CommitOutcome::Unknown
+            && self.simulation.plan.kind == StoreKind::Bucket
+        {
+            self.simulation.state.lock().store.tally(upload).may_be_repeated = true;
+        }
+        outcome
     }
 
     #[cfg(feature = "injected-bugs")]

@@ -6,12 +6,12 @@ use argosy_model::catalog::{ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_records::{CommitOutcome, Known, Named, NewFile, Table};
+use argosy_records::{CommitOutcome, Known, Named, NewFile, Storage, Table};
 
 use super::Occurrence;
 use super::process::{Failure, Process};
 use super::storage::{Write, Written};
-use super::store::{Tally, content_path, in_inbox};
+use super::store::{Store, StoreKind, Tally, content_path, in_inbox};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d.tmp", "e.tmp"];
 
@@ -25,7 +25,15 @@ enum Visible {
     Nothing,
     /// A file that it can still change, and its upload.
     Open(Known, u64),
+    /// Nothing, although an upload has committed its record.
+    Promised(Known),
     Other,
+}
+
+/// The open record that has the name of an upload.
+struct Replaced {
+    known: Known,
+    has_content: bool,
 }
 
 impl Process {
@@ -78,9 +86,13 @@ impl Process {
         match self.see(&place).await.ok()? {
             Visible::Nothing if choice == 0 => self.upload_in_browser(&place).await,
             Visible::Nothing => self.upload(place, None).await,
-            Visible::Open(known, upload) if choice < 3 => {
-                self.tally(upload, |tally| tally.removals += 1);
-                self.upload(place, Some(known)).await
+            Visible::Promised(known) => {
+                let has_content = false;
+                self.upload(place, Some(Replaced { known, has_content })).await
+            }
+            Visible::Open(known, _) if choice < 3 => {
+                let has_content = true;
+                self.upload(place, Some(Replaced { known, has_content })).await
             }
             Visible::Open(known, upload) if choice < 6 => self.withdraw(&known, upload).await,
             Visible::Open(known, _) => self.rename(&known).await,
@@ -102,24 +114,45 @@ impl Process {
         let content = known.record.stage.content().cloned().unwrap_or_default();
         Ok(match self.look_up(&content).await? {
             Some(upload) if known.is_open_to(ObjectId::default()) => Visible::Open(known, upload),
+            None if known.is_open_to(ObjectId::default()) && known.record.version.is_none() => Visible::Promised(known),
             _ => Visible::Other,
         })
     }
 
-    async fn upload(&self, place: StoragePath, replaced: Option<Known>) -> Option<()> {
+    async fn upload(&self, place: StoragePath, replaced: Option<Replaced>) -> Option<()> {
+        if let Some(earlier) = &replaced {
+            self.tally(earlier.known.id.parse().ok()?, |tally| tally.removals += 1);
+        }
+
         let upload = self.simulation.state.lock().store.begin_upload();
         let started = self.time();
-        let store = move |store: &mut super::Store| store.files.insert(content_path(upload), upload);
-        self.request(store).await.ok()?;
-
-        let file = NewFile {
+        let mut file = NewFile {
             id: upload.to_string(),
             content: content_path(upload),
-            record: self.new_record(place, self.time()),
+            record: self.new_record(place, started),
             started,
-            replaced: replaced.map(|known| known.id),
+            replaced: replaced.as_ref().map(|file| file.known.id.clone()),
         };
-        match self.protocol().name(&file, || Ok(false)).await.ok()? {
+
+        // A store can take long for the content, and the record need not wait for it.
+        let store = async {
+            let max_ms = if self.simulation.random(8) == 0 { 8_000 } else { 100 };
+            self.idle(0, max_ms).await;
+            let put = move |store: &mut Store| store.files.insert(content_path(upload), upload);
+            self.request(put).await.map(|_| true)
+        };
+        let is_promised = self.simulation.plan.kind != StoreKind::Folder && self.simulation.random(4) > 0;
+
+        let protocol = self.protocol();
+        let named = if is_promised && replaced.is_none_or(|file| !file.has_content) {
+            protocol.store_and_name(&file, store, || Ok(false)).await.ok()??
+        } else {
+            store.await.ok()?;
+            file.record.version = Some(self.find(&file.content).await.ok()??.version);
+            protocol.name(&file, || Ok(false)).await.ok()?
+        };
+
+        match named {
             Named::Published { .. } => self.simulation.count(Occurrence::PublicationAtClose),
             Named::ByRecord if file.replaced.is_some() => self.simulation.count(Occurrence::Replacement),
             Named::ByRecord => {}

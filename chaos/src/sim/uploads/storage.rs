@@ -233,6 +233,10 @@ impl Storage for Process {
         self.time()
     }
 
+    fn works_without_quorum(&self) -> bool {
+        self.simulation.plan.kind != StoreKind::Garage
+    }
+
     async fn find(&self, path: &VirtualPath) -> Result<Option<StoredFile>, Failure> {
         // All files have one size and one time, so that neither tells them apart.
         let describe = |upload| StoredFile {
@@ -243,6 +247,10 @@ impl Storage for Process {
             },
         };
         Ok(self.look_up(path).await?.map(describe))
+    }
+
+    async fn is_taken(&self, path: &VirtualPath) -> Result<bool, Failure> {
+        Ok(self.look_up(path).await?.is_some())
     }
 
     async fn rename(&self, from: &VirtualPath, to: &VirtualPath, replaces: bool) -> Result<Renamed, Failure> {

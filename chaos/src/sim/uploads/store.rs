@@ -38,6 +38,8 @@ pub struct Tally {
     pub removals: u64,
     /// Whether it was acknowledged, and then its withdrawal.
     pub is_withdrawn: bool,
+    /// Whether it was moved in a bucket while the outcome of its commit was unknown, so that it may have two names.
+    pub may_be_repeated: bool,
     /// The number of times that it was published at the destination.
     pub deliveries: u64,
 }
@@ -92,7 +94,7 @@ impl Store {
         let mut violations = self.violations.clone();
         for (upload, tally) in &self.tallies {
             let least = u64::from(tally.is_acknowledged && tally.removals == 0);
-            let most = u64::from(!tally.is_withdrawn);
+            let most = u64::from(!tally.is_withdrawn) + u64::from(tally.may_be_repeated);
             let name = format!("upload {upload} ({tally:?})");
             violations.extend(exactly_once::check(name, tally.deliveries, least..=most));
         }

@@ -16,8 +16,8 @@ use super::store::{Store, content_path, in_inbox};
 
 /// How long a file is not used before it is handed over.
 const QUIET_TIME: Duration = Duration::from_secs(3);
-/// How long a record without content lasts.
-const MAX_RECORD_AGE: Duration = Duration::from_secs(10);
+/// How long a record without content lasts. Content that turns up is adopted well before that.
+const MAX_RECORD_AGE: Duration = Duration::from_secs(100);
 
 /// The keys for which a task is running.
 pub struct Tasks<K>(Arc<Mutex<BTreeSet<K>>>);

@@ -365,9 +365,9 @@ impl Tracker for FileTracker {
         self.index.files(Viewer::Sender(account), search).await.ok()
     }
 
-    async fn file(&self, id: &str) -> Option<TrackedFile> {
+    async fn file(&self, id: &str) -> Result<Option<TrackedFile>, NotIndexed> {
         let _ = self.node.journal.wait_until(Stage::Synced).await;
-        self.index.file(Viewer::Cluster, id).await.ok()?
+        poll_index(|| async { self.index.file(Viewer::Cluster, id).await.or(Err(NotIndexed)) }).await
     }
 
     async fn sending_partners(&self, ids: Vec<String>) -> Vec<ObjectId> {

@@ -116,7 +116,7 @@ impl Email {
         if let Some(id) = text("transfer").and(text("tracking_id")) {
             // The name that the file has by now is not for its sender to know.
             let file = match &self.tracker {
-                Some(tracker) => tracker.file(id).await,
+                Some(tracker) => tracker.file(id).await.unwrap_or_default(),
                 None => None,
             };
             event.insert(

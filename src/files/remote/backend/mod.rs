@@ -204,7 +204,10 @@ async fn change_published(
 #[async_trait]
 impl Backend for RemoteBackend {
     fn capabilities(&self) -> Capabilities {
-        Capabilities::default()
+        Capabilities {
+            changes_without_quorum: true,
+            ..Capabilities::default()
+        }
     }
 
     async fn stat(&self, request: &Request, _follow: bool) -> Result<Attributes, StorageError> {

@@ -27,7 +27,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ("Backend", "stat_mount_folders trim_partials has_resumable remove_mark"),
     (
         "WritableFile",
-        "read_resumed expect_size set_precondition fail failure set_properties store_as release",
+        "read_resumed expect_size set_precondition fail failure set_properties store_as promise_content release",
     ),
     ("Resumable", "update_resumable suspend"),
     // These return what opening has authorized. The VFS checks `Granted` again before each read.
@@ -226,6 +226,8 @@ fn queries() -> Vec<Row> {
             => t.backend.stat(&t.at("file"), true).await;
         "Backend::stat in a missing folder", ALL, [lookup("new/file"), resolved("new/file", Stat)]
             => revealed_missing(t.backend.stat(&t.at("new/file"), true).await);
+        "Backend::stat_target", ALL, [lookup("file"), resolved("file", Stat)]
+            => t.backend.stat_target(&t.at("file")).await;
         "Backend::list", ALL, [lookup(""), at("", List)]
             => t.backend.list(&t.at("")).await;
         "Folder::next", ALL, [resolved("", List)]

@@ -70,14 +70,25 @@ impl EncryptedBackend {
     }
 }
 
-#[async_trait]
-impl Backend for EncryptedBackend {
-    async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, StorageError> {
-        let stored = self.inner.stat(request, follow).await?;
+impl EncryptedBackend {
+    async fn plain_attributes(&self, request: &Request, stored: Attributes) -> Result<Attributes, StorageError> {
         match convert(&stored, self.own_upload(request).as_ref()) {
             Some(attributes) => Ok(attributes),
             None => self.describe(request, stored).await,
         }
+    }
+}
+
+#[async_trait]
+impl Backend for EncryptedBackend {
+    async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, StorageError> {
+        let stored = self.inner.stat(request, follow).await?;
+        self.plain_attributes(request, stored).await
+    }
+
+    async fn stat_target(&self, request: &Request) -> Result<Attributes, StorageError> {
+        let stored = self.inner.stat_target(request).await?;
+        self.plain_attributes(request, stored).await
     }
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {

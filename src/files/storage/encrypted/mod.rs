@@ -31,6 +31,7 @@ pub use self::origin::{Origin, Origins};
 pub use self::policy::marker_path;
 use self::policy::{Access, StoredPolicy, marker_request};
 pub use self::upload::OpenUploads;
+use crate::identity::{Evidence, is_same};
 use crate::{
     Attributes, Backend, Environment, File, FileType, FileVersion, Location, MountedPath, NameLock, Observation,
     Request, StorageError,
@@ -84,9 +85,13 @@ fn to_plain(mut attributes: Attributes) -> Attributes {
 
 /// Returns whether two stored files have the same content. On an encrypted storage, every change replaces the file.
 fn is_same_file(left: &Attributes, right: &Attributes) -> bool {
-    let left = FileVersion::of(left);
-    let right = FileVersion::of(right);
-    left == right || left.identity != 0 && (left.identity, left.size) == (right.identity, right.size)
+    let storage = Storage::default().capabilities();
+    is_same(
+        FileVersion::of(left),
+        Evidence::Immutable,
+        FileVersion::of(right),
+        storage,
+    )
 }
 
 fn stored_request(request: &Request) -> Request {

@@ -57,6 +57,11 @@ impl ObjectBackend {
 
     /// Returns the owner's interrupted upload at a path where nothing is published.
     async fn partial(&self, request: &Request) -> Result<Attributes, StorageError> {
+        // A job keeps none.
+        if request.caller.client.is_none() && !request.mounted.storage.spec.keep_partial_uploads {
+            return Err(StorageError::NotFound);
+        }
+
         let partial = self.uploads().await?.partial_attributes(request).await?;
         partial.ok_or(StorageError::NotFound)
     }
@@ -115,7 +120,10 @@ impl ObjectBackend {
 #[async_trait]
 impl Backend for ObjectBackend {
     fn capabilities(&self) -> Capabilities {
-        Capabilities::default()
+        Capabilities {
+            changes_without_quorum: self.uploads.get().is_some_and(|uploads| uploads.needs_no_claims()),
+            ..Capabilities::default()
+        }
     }
 
     async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, StorageError> {
@@ -166,6 +174,20 @@ impl Backend for ObjectBackend {
             client.cache.put_lookup(caller, &key, Lookup::File(object.clone()));
         }
         Ok(node.attributes(now))
+    }
+
+    async fn stat_target(&self, request: &Request) -> Result<Attributes, StorageError> {
+        let uploads = self.uploads().await?;
+        if let Some(attributes) = uploads.own_attributes(request) {
+            return Ok(attributes);
+        }
+
+        let client = self.client().await?;
+        let key = client.key_of(&request.mounted)?;
+        uploads.wait_for_closing(&request.caller, &key).await;
+
+        let (node, partial) = tokio::join!(client.lookup_target(&request.mounted), self.partial(request));
+        node?.map_or(partial, |node| Ok(node.attributes(self.environment.clock.now())))
     }
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {

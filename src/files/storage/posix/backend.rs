@@ -76,6 +76,7 @@ impl Backend for PosixBackend {
             edits_in_place: true,
             links: true,
             properties: true,
+            changes_without_quorum: true,
         }
     }
 

@@ -1,11 +1,12 @@
 //! Gives files their tracking IDs, and finds them again.
 
-use argosy_events::tracking::{PendingTransfer, Placement, TrackedFiles, Tracking};
+use argosy_events::tracking::{FileCopy, PendingTransfer, Placement, TrackedFiles, Tracking};
 use argosy_events::{ArrivalRoute, EventOutcome, FileOperation, FileVerb};
-use argosy_model::catalog::{StoragePath, View};
+use argosy_model::catalog::{Storage, StoragePath, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_storage::identity::{Evidence, Found, is_same};
 use argosy_storage::{Location, OpenResult, Policy};
 
 use crate::context::OpContext;
@@ -21,10 +22,20 @@ pub(crate) fn stored_at(Location { mounted, path }: &Location) -> Option<Storage
     Some(StoragePath::new(&mounted.storage.name, &mounted.storage_path(path)?))
 }
 
+/// Returns whether `found` can be the `copy` that an event has described. Otherwise another program has replaced that.
+pub fn is_logged_copy(copy: &FileCopy, found: Found) -> bool {
+    let logged = FileVersion {
+        size: copy.size,
+        modified: copy.since,
+        identity: 0,
+    };
+    is_same(logged, Evidence::Logged, found, Storage::default().capabilities())
+}
+
 /// Returns the identity of a file, unless its attributes show that it is not the one that was `placed`.
 pub(crate) fn identify(placed: Option<Placement>, file: &Attributes) -> Option<Tracking> {
     placed
-        .filter(|placed| placed.copy.matches(file.size, file.modified.min(file.changed)))
+        .filter(|placed| is_logged_copy(&placed.copy, Found::of(file)))
         .map(|placed| placed.tracking)
 }
 

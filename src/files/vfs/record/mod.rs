@@ -28,35 +28,36 @@ mod worker;
 use argosy_events::tracking::{FileCopy, LocationRole, Placement, Tracking};
 use argosy_model::catalog::tables::file_records::{FileRecord, StoredVersion};
 use argosy_model::catalog::{Kind, ObjectId, Storage, View};
+use argosy_storage::identity::{Evidence, is_same};
 use argosy_storage::{Attributes, FileVersion};
 
 pub use self::sender::Departure;
 
 /// Returns whether two versions on `storage` have the same content, although the file may have been renamed in between.
-pub(crate) fn is_same_file(storage: &Storage, mut left: FileVersion, right: FileVersion) -> bool {
-    // A rename in a bucket changes the time. There, the identity follows from the content.
-    if !storage.capabilities().file_ids && left.identity != 0 {
-        left.modified = right.modified;
-    }
-    left == right
+pub(crate) fn is_same_file(storage: &Storage, before: FileVersion, after: FileVersion) -> bool {
+    is_same(before, Evidence::Renamed, after, storage.capabilities())
 }
 
 /// Returns whether the file with `version`, which was found at the place of `record`, is the one that it describes.
 fn describes(record: &FileRecord, storage: &Storage, version: FileVersion) -> bool {
+    let size = record.progress.size;
+    let is_unpublished = record.stage.unpublished().is_some();
     let Some(StoredVersion { modified, identity }) = record.version else {
-        return false;
-    };
-    let mut recorded = FileVersion {
-        size: record.progress.size,
-        modified,
-        identity,
+        return is_unpublished && version.size == size;
     };
 
     // As long as the content exists, no other file gets its inode number. So a time that is set needs no commit.
-    if record.stage.unpublished().is_some() {
-        recorded.modified = version.modified;
-    }
-    is_same_file(storage, recorded, version)
+    let evidence = if is_unpublished {
+        Evidence::Immutable
+    } else {
+        Evidence::Renamed
+    };
+    let recorded = FileVersion {
+        size,
+        modified,
+        identity,
+    };
+    is_same(recorded, evidence, version, storage.capabilities())
 }
 
 /// Returns the tenant towards whose budget the records of `account` count.

@@ -78,6 +78,10 @@ impl Storage for Stored {
         self.0.inner.clock.now()
     }
 
+    fn works_without_quorum(&self) -> bool {
+        self.0.backend.capabilities().changes_without_quorum
+    }
+
     async fn find(&self, path: &VirtualPath) -> Result<Option<StoredFile>, VfsError> {
         let (backend, request) = self.0.stored_request(path)?;
         match backend.stat(&request, false).await {
@@ -87,6 +91,14 @@ impl Storage for Stored {
             })),
             Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => Ok(None),
             Err(error) => Err(error),
+        }
+    }
+
+    async fn is_taken(&self, path: &VirtualPath) -> Result<bool, VfsError> {
+        let (backend, request) = self.0.stored_request(path)?;
+        match backend.stat_target(&request).await {
+            Err(VfsError::NotFound) => Ok(false),
+            found => Ok(found?.file_type != FileType::Partial),
         }
     }
 

@@ -11,6 +11,7 @@ use argosy_model::catalog::tables::file_records::{FileRecord, FileRecords, Recor
 use argosy_model::catalog::{OperationalOp, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_node::NodeHandle;
+use argosy_node::peers::{PeerRoute, PeerRouter};
 use argosy_records::{CommitOutcome, Known, MAX_ATTEMPTS, Table};
 use argosy_util::error::Message;
 use parking_lot::Mutex;
@@ -25,6 +26,22 @@ use crate::commit_queue::CommitQueue;
 const FEATURE_LEVEL: u32 = 2;
 /// How long an operation that also works without a quorum waits for one.
 const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
+/// Asks the leader for the revision that it has committed. Any other node, and a leader without a quorum, has no answer.
+const COMMITTED_REVISION: PeerRoute<(), Option<u64>> = PeerRoute::new("committed-revision");
+
+fn committed_revision(node: &NodeHandle) -> Option<u64> {
+    let status = node.status();
+    (status.quorum && status.leader == Some(status.node)).then_some(status.committed)
+}
+
+/// Answers [`Records::refresh`] on other nodes.
+pub(crate) fn add_route(router: &mut PeerRouter, records: &Records) {
+    if let Some(queue) = &records.queue {
+        router.add(COMMITTED_REVISION, &queue.node, |node, _, ()| async move {
+            Ok(committed_revision(&node))
+        });
+    }
+}
 
 /// Returns whether all nodes have the record. One that only this node has is in no log.
 pub(crate) fn is_shared(known: &Known) -> bool {
@@ -97,6 +114,26 @@ impl Records {
     fn usable_queue(&self) -> Option<&Arc<CommitQueue>> {
         let queue = self.queue.as_ref();
         queue.filter(|queue| queue.has_quorum() && queue.node.feature_level() >= FEATURE_LEVEL)
+    }
+
+    /// Like [`catch_up`](Table::catch_up), for a lookup. It takes one round trip less, because the leader does not ask a quorum
+    /// whether it still leads. If it does not, the lookup is as outdated as on any node that is cut off.
+    pub(super) async fn refresh(&self) {
+        let Some(queue) = self.usable_queue() else { return };
+        let node = &queue.node;
+
+        let revision = match node.confirmed_leader() {
+            Some(leader) if leader == node.id() => committed_revision(node),
+            Some(leader) => {
+                let response = node.call(leader, COMMITTED_REVISION, &(), BRIEF_TIMEOUT / 2);
+                response.await.unwrap_or_default()
+            }
+            None => None,
+        };
+        match revision {
+            Some(revision) => _ = node.applied(revision, BRIEF_TIMEOUT).await,
+            None => _ = self.catch_up().await,
+        }
     }
 
     pub(super) fn get(&self, id: &RecordId) -> Option<Known> {

@@ -83,15 +83,11 @@ impl AdminFiles {
         let Some(tracker) = &self.0.hooks.tracker else {
             return Ok(Vec::new());
         };
-        let unknown = |NotIndexed| {
-            let detail = "this node's audit log does not say yet whose file it is";
-            VfsError::Io(Message::hinted(detail, "try again later, or use another node"))
-        };
 
-        let Some(placed) = tracker.find_since(location, UnixMillis(0)).await.map_err(unknown)? else {
+        let Some(placed) = tracker.find_since(location, UnixMillis(0)).await.map_err(not_indexed)? else {
             return Ok(Vec::new());
         };
-        let mut owners = tracker.former_owners(&placed).await.map_err(unknown)?;
+        let mut owners = tracker.former_owners(&placed).await.map_err(not_indexed)?;
 
         let view = (self.0.view)();
         owners.extend(placed.tracking.sending_partners(&**tracker, &view).await);
@@ -220,7 +216,7 @@ impl AdminFiles {
             return Ok(());
         }
 
-        let Some(tracked) = tracker.file(&tracking.id).await else {
+        let Some(tracked) = tracker.file(&tracking.id).await.map_err(not_indexed)? else {
             return Ok(());
         };
         let is_repeated = tracked.deliveries.iter().any(|delivery| {
@@ -362,6 +358,11 @@ impl AdminFiles {
         let _ = self.0.journal.wait_until(Stage::Synced).await;
         self.0.acknowledge(Ok(())).await
     }
+}
+
+fn not_indexed(_: NotIndexed) -> VfsError {
+    let detail = "this node's audit log does not say yet whose file it is";
+    VfsError::Io(Message::hinted(detail, "try again later, or use another node"))
 }
 
 /// Starts to read a file, unless that would take it away from a transfer.

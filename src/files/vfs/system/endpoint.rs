@@ -104,6 +104,15 @@ impl Endpoint {
         }
     }
 
+    /// Returns whether a regular file is at `path`, which is probably free.
+    pub async fn has_file(&self, path: &VirtualPath) -> Result<bool, VfsError> {
+        let (backend, request) = self.0.request(path)?;
+        match backend.stat_target(&request).await {
+            Err(VfsError::NotFound | VfsError::NotFolder) => Ok(false),
+            found => Ok(found?.file_type == FileType::File),
+        }
+    }
+
     /// Returns who has uploaded this `version` of a file and when, if its record says so.
     pub fn placement(&self, path: &VirtualPath, version: FileVersion) -> Option<Placement> {
         placement_of(&*self.record(path, version)?)

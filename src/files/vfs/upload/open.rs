@@ -36,8 +36,9 @@ impl OpenUploads {
 }
 
 impl Vfs {
-    /// Answers the other nodes' questions about open uploads.
+    /// Answers the other nodes' questions about uploads.
     pub fn add_route(&self, router: &mut PeerRouter) {
+        crate::record::table::add_route(router, &self.inner.records);
         router.add(OPEN_UPLOADS, self, |vfs, _, accounts| async move {
             Ok(vfs.inner.open_uploads.list(&accounts))
         });

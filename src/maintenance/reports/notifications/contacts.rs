@@ -38,7 +38,7 @@ impl Origins {
                 continue;
             }
 
-            let file = tracker.file(&id).await;
+            let file = tracker.file(&id).await.unwrap_or_default();
             let sender_ids = tracker.sending_partners(vec![id.clone()]).await;
 
             let senders = view

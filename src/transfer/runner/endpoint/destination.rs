@@ -211,7 +211,7 @@ impl<'a> Destination<'a> {
     }
 
     async fn is_taken(&self, path: &VirtualPath) -> Result<bool, Fault> {
-        Ok(self.endpoint.version(path).or_fault(self.endpoint).await?.is_some())
+        self.endpoint.has_file(path).or_fault(self.endpoint).await
     }
 
     /// Applies the overwrite rule to `target`, and returns a new handle, or `previous` if this run can continue it.

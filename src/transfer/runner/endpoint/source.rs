@@ -10,12 +10,13 @@ use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::Restriction;
+use argosy_storage::identity::Found;
 use argosy_util::error::Message;
 use argosy_vfs::{ASIDE_PREFIX, Endpoint, FileVersion, Move, VfsError};
 use aws_lc_rs::hmac;
 use futures_util::FutureExt;
 
-use super::identity::{Expected, Found, Identity};
+use super::identity::{Expected, Identity};
 use super::{
     CopyPlace, Destination, EndpointContext, ID_DIGITS, MAX_NAME_ATTEMPTS, OrFault, SourceCopies, StoredFile,
     decode_version, encode_version, fault, no_free_name, numbered,

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::path::VirtualPath;
 use argosy_storage::PrefixHash;
+use argosy_storage::identity::{Evidence, Verdict, compare};
 use argosy_util::error::Message;
 use argosy_vfs::{Endpoint, FileVersion, FileWriter, VfsError};
 use futures_util::stream;
 use tempfile::NamedTempFile;
 
 use super::copies::{Download, SourceCopies};
-use super::identity::{Evidence, Identity, Presence, Verdict, compare, find};
+use super::identity::{Identity, Presence, find};
 use super::{EndpointContext, OrFault, fault};
 use crate::copy::{Content, CopyError};
 
@@ -96,6 +97,10 @@ impl StoredFile {
         }
 
         if let Some(sha256) = self.endpoint.recorded_hash(&self.path, self.version) {
+            // A bucket copies only the version that it was asked for.
+            if self.endpoint.capabilities().conditional_changes && self.identity.sha256().is_none() {
+                self.identity.note_read(self.version, sha256.clone());
+            }
             self.finish_read(sha256.clone()).await.map_err(CopyError::Read)?;
             return Ok(Some(sha256));
         }

@@ -17,6 +17,7 @@ use argosy_model::catalog::{BATCH_PREFIX, MAX_BATCH_FILES, NameTemplate, Pattern
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_storage::identity::{Evidence, Verdict, compare};
 use argosy_storage::names::random_bits;
 use argosy_util::crypto::short_hash;
 use argosy_vfs::FileVersion;
@@ -34,7 +35,7 @@ use super::queue::{Queue, Work};
 use super::renames::History;
 use super::{ARRIVAL_BATCH, TransferRun};
 use crate::endpoint::encode_version;
-use crate::endpoint::identity::{Evidence, Verdict, compare, find};
+use crate::endpoint::identity::find;
 use crate::schedule::{JobState, StateError};
 use crate::select::{Scan, SourceFile};
 

@@ -1,6 +1,7 @@
 //! Decides which held files an administrator may release. `attempt::release` holds them.
 
 use argosy_api::transfers::{FileAction, FileState, HeldFile, MAX_FILES, ReleaseRequest, TransferError};
+use argosy_events::tracking::NotIndexed;
 use argosy_model::catalog::StoragePath;
 use argosy_model::catalog::tables::change_requests::{ADMINISTRATOR_SENDER, Person};
 use tokio::sync::oneshot;
@@ -10,6 +11,7 @@ use super::config::Config;
 use super::control::failed;
 use super::ledger::{FileRow, Release};
 use super::queue::Work;
+use crate::select::MAX_ARRIVAL_AGE;
 
 /// A release that has been authorized for one file.
 pub(super) struct ReleaseOrder {
@@ -118,11 +120,11 @@ impl TransferRun {
         };
 
         // The record can lack the sender, and that of a tenant has a pseudonym for a sender outside the tenant.
-        let tracked = self.node.tracker.file(&tracking.id).await;
+        let tracker = &self.node.tracker;
+        let not_indexed = |NotIndexed| failed("the sender is not in the audit index of the transfer's node; try again");
+        let tracked = tracker.file(&tracking.id).await.map_err(not_indexed)?;
         if tracked.is_none() && config.spec.tenant.is_some() && tracking.sender_id.is_none() {
-            return Err(failed(
-                "the sender is not in the audit index of the transfer's node; try again",
-            ));
+            return Err(not_indexed(NotIndexed));
         }
 
         let view = (self.node.views)();
@@ -137,11 +139,12 @@ impl TransferRun {
 
         // A file that has arrived through another storage is tracked under that storage.
         for alias in view.aliases(&StoragePath::new(config.source_storage(), &row.file.path)) {
-            let Some(placed) = self.node.tracker.find(&alias).await else {
+            let placed = tracker.find_since(&alias, row.file.arrived - MAX_ARRIVAL_AGE).await;
+            let Some(placed) = placed.map_err(not_indexed)? else {
                 continue;
             };
 
-            let aliased = self.node.tracker.file(&placed.tracking.id).await;
+            let aliased = tracker.file(&placed.tracking.id).await.map_err(not_indexed)?;
             let renamers = aliased.into_iter().flat_map(|file| file.renamed_by);
             senders.extend(renamers.map(|name| format!("{ADMINISTRATOR_SENDER}{name}")));
             senders.extend(placed.tracking.sender);

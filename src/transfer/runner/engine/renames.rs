@@ -79,7 +79,7 @@ impl TransferRun {
     }
 
     async fn served_destinations(&self, config: &Config, file: &SourceFile, tracking: &Tracking) -> Vec<u64> {
-        let Some(tracked) = self.node.tracker.file(&tracking.id).await else {
+        let Some(tracked) = self.wait_for_tracked_file(&tracking.id).await else {
             return Vec::new();
         };
 

@@ -14,7 +14,9 @@ use argosy_model::catalog::StoragePath;
 use argosy_model::catalog::tables::alerts::{AlertFile, Cause};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_storage::identity::Found;
 use argosy_util::error::Message;
+use argosy_vfs::is_logged_copy;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -362,10 +364,10 @@ impl TransferRun {
 
     async fn tracking_id(&self, location: &StoragePath, file: &StrandedFile) -> Option<String> {
         let placed = self.node.tracker.find(location).await?;
-        let written = file.version.modified.min(file.since);
-        placed
-            .copy
-            .matches(file.version.size, written)
-            .then_some(placed.tracking.id)
+        let found = Found {
+            changed: file.since,
+            ..file.version.into()
+        };
+        is_logged_copy(&placed.copy, found).then_some(placed.tracking.id)
     }
 }

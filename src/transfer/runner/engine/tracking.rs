@@ -9,11 +9,12 @@ use argosy_api::transfers::{FileAction, FileState, TransferError};
 use argosy_delivery::Record;
 use argosy_events::tracking::{Delivery, FileCopy, LocationRole, Placement, TrackedFile, Tracking, TrackingState};
 use argosy_events::{Event, FileOrigin, TransferredFile};
-use argosy_model::catalog::{Kind, ObjectKey, OverwriteRule, StoragePath, TransferDestination};
+use argosy_model::catalog::{AfterDelivery, Kind, ObjectKey, OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
+use argosy_storage::identity::Found;
 use argosy_util::crypto::short_hash;
 use argosy_util::error::{Explain, Message};
-use argosy_vfs::FileVersion;
+use argosy_vfs::{Endpoint, FileVersion, is_logged_copy};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -49,15 +50,19 @@ impl TransferRun {
 
     /// Returns how `file` has come into the source, if that was recorded.
     ///
-    /// Where the sender decides whether or under what name the file is delivered, this waits for a rebuild of the index.
+    /// Where that decides whether or under what name the file is delivered, this waits for a rebuild of the index.
     pub(super) async fn find_placement(&self, config: &Config, file: &SourceFile) -> Option<Placement> {
         let recorded = config.source_endpoint().ok();
+        let is_remote = recorded.is_some_and(Endpoint::is_remote);
         if let Some(placed) = recorded.and_then(|source| source.placement(&file.path, file.version)) {
             return Some(placed);
         }
 
         let location = StoragePath::new(config.source_storage(), &file.path);
-        let written = file.version.modified.min(file.arrived);
+        let found = Found {
+            changed: file.arrived,
+            ..file.version.into()
+        };
 
         loop {
             if let Ok(placed) = self
@@ -66,12 +71,23 @@ impl TransferRun {
                 .find_since(&location, file.arrived - MAX_ARRIVAL_AGE)
                 .await
             {
-                return placed.filter(|placed| placed.copy.matches(file.version.size, written));
+                return placed.filter(|placed| is_logged_copy(&placed.copy, found));
             }
 
+            // A file that stays in the source may have been delivered under an earlier name.
             let needs_sender = config.spec.require_release || config.uses_sender();
-            if !needs_sender && !(self.node.views)().has_disabled_partner() {
+            let needs_history = config.spec.after == AfterDelivery::Keep && !is_remote;
+            if !needs_sender && !needs_history && !(self.node.views)().has_disabled_partner() {
                 return None;
+            }
+        }
+    }
+
+    /// Returns what the audit log says about the file `id`, after a rebuild of the index if there is one.
+    pub(super) async fn wait_for_tracked_file(&self, id: &str) -> Option<TrackedFile> {
+        loop {
+            if let Ok(file) = self.node.tracker.file(id).await {
+                return file;
             }
         }
     }
@@ -113,7 +129,7 @@ impl TransferRun {
             // a tenant that must not learn it.
             if tracking.sender.is_none()
                 && config.uses_sender()
-                && let Some(tracked) = self.node.tracker.file(&tracking.id).await
+                && let Some(tracked) = self.wait_for_tracked_file(&tracking.id).await
             {
                 tracking = tracked.tracking();
             }
@@ -164,6 +180,7 @@ impl TransferRun {
                 .tracker
                 .file(id)
                 .await
+                .unwrap_or_default()
                 .ok_or_else(|| failed("the file is not in the audit index of the transfer's node; try again"))
         };
 
@@ -363,7 +380,7 @@ impl TransferRun {
             let found = file_attributes(&endpoint, path)
                 .await
                 .map_err(|error| failed(format!("failed to look for {}: {error}", copy.location)))?;
-            let Some(found) = found.filter(|found| copy.matches(found.size, found.modified.min(found.changed))) else {
+            let Some(found) = found.filter(|found| is_logged_copy(copy, Found::of(found))) else {
                 continue;
             };
 

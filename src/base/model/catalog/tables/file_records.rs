@@ -42,7 +42,7 @@ pub struct FileRecord {
     pub tenant: Option<ObjectId>,
     /// Where its content is, and who may change it.
     pub stage: Stage,
-    /// `None` if some of its content may be another sender's.
+    /// `None` until the content under its ID has been seen, or if some of a published file may be another sender's.
     pub version: Option<StoredVersion>,
     /// The SHA-256 in hexadecimal, if it was computed during the upload.
     pub sha256: Option<String>,

@@ -12,8 +12,8 @@ use super::Upload;
 use crate::encrypted::stored_size;
 use crate::file::not_writable;
 use crate::{
-    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenResult, Precondition, Resumable,
-    StorageError, WritableFile,
+    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenResult, Precondition,
+    PromisedContent, Resumable, StorageError, WritableFile,
 };
 
 pub(super) struct Handle {
@@ -152,6 +152,12 @@ impl WritableFile for Handle {
 
     async fn store_as(&self, content_name: Option<Bytes>) {
         self.upload.file.store_as(content_name).await;
+    }
+
+    async fn promise_content(&self) -> Option<PromisedContent> {
+        // The hash is that of the encrypted content.
+        self.upload.file.promise_content().await?;
+        Some(PromisedContent { hash: None })
     }
 
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {

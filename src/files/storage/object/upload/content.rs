@@ -9,7 +9,10 @@ use crate::object::client::{ObjectError, join};
 use crate::object::limits::MAX_KEY_BYTES;
 use crate::object::request::{Condition, RawRequest};
 use crate::object::tree::parent;
-use crate::{Precondition, Published, StorageError};
+use crate::{Precondition, PromisedContent, Published, StorageError};
+
+/// A file of up to this size is sent in one request, even if encryption has yet to add its last block.
+const MAX_PROMISED_BYTES: u64 = 4 << 20;
 
 impl Writer {
     /// See [`WritableFile::store_as`](crate::WritableFile::store_as).
@@ -17,6 +20,25 @@ impl Writer {
         let name = content_name.and_then(|name| str::from_utf8(name).ok());
         let key = name.map(|name| join(parent(&self.stream.record().target), name));
         self.stream.content_key = key.filter(|key| key.len() < MAX_KEY_BYTES);
+    }
+
+    /// See [`WritableFile::promise_content`](crate::WritableFile::promise_content).
+    pub(super) async fn promise_content(&mut self) -> Result<Option<PromisedContent>, StorageError> {
+        let size = self.size();
+        let stream = &mut self.stream;
+        let is_new_file = stream.content_key.is_some() && stream.record().original.is_none();
+        let is_in_memory = !stream.file.is_saved() && !stream.has_parts() && size <= MAX_PROMISED_BYTES;
+        let is_complete = stream.length() == size && self.status.lock().writers == 1;
+        if !is_new_file || !is_in_memory || !is_complete {
+            return Ok(None);
+        }
+
+        let mut hash = stream.hash.clone();
+        if let Some(hash) = &mut hash {
+            hash.extend(stream.tail().await?.1);
+        }
+        self.is_promised = true;
+        Ok(Some(PromisedContent { hash }))
     }
 
     /// Creates the object from `data`, or else from the parts: under its ID if that is possible, and otherwise at its target.
@@ -64,6 +86,10 @@ impl Writer {
             client.put_unique(put).await.map(|object| object.etag)
         };
         let is_taken = async {
+            if self.is_promised {
+                return Ok(false);
+            }
+
             // A folder can have appeared only during a long upload.
             let is_folder = self.stream.file.is_saved() && !client.first_keys(&record.target, 1).await?.is_empty();
             Ok::<_, ObjectError>(is_folder || client.head(&record.target).await?.is_some())

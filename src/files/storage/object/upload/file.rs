@@ -24,8 +24,8 @@ use crate::limits::MAX_QUEUED_WRITES;
 use crate::object::client::Client;
 use crate::object::download::Download;
 use crate::{
-    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Precondition, Resumable,
-    StorageError, WritableFile,
+    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Precondition, PromisedContent,
+    Resumable, StorageError, WritableFile,
 };
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -268,6 +268,13 @@ impl WritableFile for UploadFile {
             Box::pin(async { Ok(()) })
         });
         let _ = set.await;
+    }
+
+    async fn promise_content(&self) -> Option<PromisedContent> {
+        self.upload
+            .run(|writer| Box::pin(writer.promise_content()))
+            .await
+            .ok()?
     }
 
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {

@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use argosy_model::health::Coordination;
 use argosy_util::crypto::sha256;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream as streams};
@@ -90,6 +91,11 @@ impl Uploads {
             open: Mutex::default(),
             absences: Mutex::default(),
         })
+    }
+
+    /// Returns whether the store is known to enforce conditions itself.
+    pub fn needs_no_claims(&self) -> bool {
+        self.client.coordination.get() == Some(&Coordination::Store)
     }
 
     /// Opens a file for writing.
@@ -301,15 +307,7 @@ impl Uploads {
     /// They would otherwise reappear later. One whose old file was renamed back is kept. Failures are ignored.
     pub async fn remove_interrupted(&self, caller: &Caller, key: &str, change: KeyChange) {
         let removal = async {
-            let checked_at = self.absences.lock().get(&caller.owner).copied();
-            if checked_at.is_some_and(|time| time.elapsed() < ABSENCE_TTL) {
-                return Ok(());
-            }
-
-            if self.client.list_below(&self.owner_records(caller), 1).await?.is_empty() {
-                let mut absences = self.absences.lock();
-                absences.retain(|_, time| time.elapsed() < ABSENCE_TTL);
-                absences.insert(caller.owner.clone(), Instant::now());
+            if !self.may_have_records(caller).await? {
                 return Ok(());
             }
 
@@ -336,6 +334,22 @@ impl Uploads {
         if let Err(error) = removal.await {
             tracing::debug!(%error, "left an interrupted upload to the cleanup");
         }
+    }
+
+    /// Returns whether the owner may have any unfinished upload. A node remembers for a moment that it has none.
+    async fn may_have_records(&self, caller: &Caller) -> Result<bool, ObjectError> {
+        let checked_at = self.absences.lock().get(&caller.owner).copied();
+        if checked_at.is_some_and(|time| time.elapsed() < ABSENCE_TTL) {
+            return Ok(false);
+        }
+        if !self.client.list_below(&self.owner_records(caller), 1).await?.is_empty() {
+            return Ok(true);
+        }
+
+        let mut absences = self.absences.lock();
+        absences.retain(|_, time| time.elapsed() < ABSENCE_TTL);
+        absences.insert(caller.owner.clone(), Instant::now());
+        Ok(false)
     }
 
     /// See [`Backend::trim_partials`](crate::Backend::trim_partials).
@@ -473,6 +487,7 @@ impl Uploads {
             guards,
             end: 0,
             is_sealed: false,
+            is_promised: false,
             reader: None,
             outcome: None,
         };

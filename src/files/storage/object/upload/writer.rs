@@ -64,6 +64,8 @@ pub(super) struct Writer {
     /// The end of the furthest write, or the size that the client has set since.
     pub(super) end: u64,
     pub(super) is_sealed: bool,
+    /// Whether the content is stored under its ID whatever has the file's name.
+    pub(super) is_promised: bool,
     /// Reads the assembled upload.
     pub(super) reader: Option<Reader>,
     /// Set once the upload has been published (`true`) or released.
@@ -362,6 +364,8 @@ impl Writer {
             return status.failure.map_or(Ok(Committed::InPlace(None)), Err);
         }
 
+        let uploads = self.uploads.clone();
+        let caller = self.caller.clone();
         let result = async {
             self.finish().await?;
             if self.stream.has_parts() {
@@ -374,7 +378,16 @@ impl Writer {
             published.inspect_err(|_| self.stream.return_tail(data))
         };
 
-        let result = result.await;
+        // The answer is remembered for the cleanup below, which then costs no round trip.
+        let look_ahead = async {
+            let _ = uploads.may_have_records(&caller).await;
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            biased;
+            result = result => result,
+            never = look_ahead => never,
+        };
         let published = self.require(result)?;
 
         self.outcome = Some(true);

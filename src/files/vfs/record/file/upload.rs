@@ -1,9 +1,9 @@
-//! Closes an upload to a folder that a transfer empties: stores its content under its ID, and then commits its record.
+//! Closes an upload to a folder that a transfer empties: stores its content under its ID, and commits its record.
 
 use std::sync::Arc;
 
 use argosy_events::tracking::Tracking;
-use argosy_model::catalog::tables::file_records::Stage;
+use argosy_model::catalog::tables::file_records::{RecordId, Stage};
 use argosy_model::path::VirtualPath;
 use argosy_records::{Named, NewFile, Table};
 use argosy_storage::names::ContentName;
@@ -38,7 +38,10 @@ struct Closing {
     tracking: Option<Tracking>,
     /// The sender's own file that has the name so far.
     replaced: Option<Unpublished>,
+    /// Its record, or that of the sender's upload whose content has never been stored.
+    replaced_record: Option<RecordId>,
     has_precondition: bool,
+    content_name: Option<Bytes>,
 }
 
 impl Upload {
@@ -142,16 +145,36 @@ impl Upload {
             content_name = None;
         }
 
+        let replaced_record = match &replaced {
+            Some(file) => Some(file.known.id.clone()),
+            None => self.abandoned_record(&location).await?,
+        };
         if let Some(precondition) = precondition {
             self.file.set_precondition(precondition)?;
         }
-        self.file.store_as(content_name).await;
+        self.file.store_as(content_name.clone()).await;
         Ok(Closing {
+            content_name,
             location,
             tracking,
             replaced,
+            replaced_record,
             has_precondition,
         })
+    }
+
+    /// Returns the record that the sender's earlier upload to `location` has left, if its node has failed before it stored
+    /// the content.
+    async fn abandoned_record(&self, location: &Location) -> Result<Option<RecordId>, VfsError> {
+        let sender_id = self.layer.client.as_ref().and_then(|client| client.sender_id());
+        let known = self.layer.vfs.records.unpublished_at(&place_of(&location.mounted));
+        let Some(known) = known.filter(|known| sender_id.is_some_and(|sender_id| known.is_open_to(sender_id))) else {
+            return Ok(None);
+        };
+
+        let storage = self.layer.vfs.stored(&known.record.place.storage)?;
+        let is_abandoned = !self.is_exclusive && storage.protocol().lacks_content(&known).await?;
+        Ok(is_abandoned.then_some(known.id))
     }
 
     /// Returns whether a transfer is going to take the file, under this name or its final one.
@@ -164,40 +187,90 @@ impl Upload {
         Ok(!pending.is_empty() || client.is_temporary_name(&location.path))
     }
 
-    /// Gives the content that the storage has just `stored` its name: through a record, or else by publishing it.
-    async fn name(&self, closing: &Closing, stored: &mut Published, content_name: &[u8]) -> Result<(), VfsError> {
-        let file = self.describe(closing, stored, content_name).ok_or_else(contended)?;
+    /// Stores the content and gives it its name: through a record, or else by publishing it.
+    async fn store(&self, closing: &Closing) -> Result<Committed, VfsError> {
         let may_replace = || Ok(!closing.has_precondition && self.may_replace(&closing.location)?);
+        let storage = self.layer.vfs.stored(&closing.location.mounted.storage.name);
 
-        let storage = self.layer.vfs.stored(&file.record.place.storage)?;
-        match storage.protocol().name(&file, may_replace).await.map_err(explain)? {
-            Named::ByRecord => stored.replaced_size = closing.replaced.as_ref().map(|file| file.attributes.size),
+        // An earlier file is given up only once its successor is stored.
+        if closing.replaced.is_none()
+            && let Ok(storage) = &storage
+            && let Some(file) = self.promised_file(closing).await
+        {
+            let mut committed = Committed::InPlace(None);
+            let store = async {
+                committed = self.file.commit().await?;
+                Ok(matches!(&committed, Committed::Published(stored) if stored.content_name.is_some()))
+            };
+            let named = storage.protocol().store_and_name(&file, store, may_replace).await;
+            if let (Some(named), Committed::Published(stored)) = (named.map_err(explain)?, &mut committed) {
+                closing.apply(named, stored);
+            }
+            return Ok(committed);
+        }
+
+        let mut committed = self.file.commit().await?;
+        if let Committed::Published(stored) = &mut committed
+            && let Some(content_name) = &stored.content_name
+        {
+            let file = self.describe(closing, content_name, &stored.attributes, stored.hash.as_ref());
+            let file = file.ok_or_else(contended)?;
+            let named = storage?.protocol().name(&file, may_replace).await;
+            closing.apply(named.map_err(explain)?, stored);
+        }
+        Ok(committed)
+    }
+
+    /// Describes the upload if its record can be committed while its content is being stored.
+    async fn promised_file(&self, closing: &Closing) -> Option<NewFile> {
+        let content_name = closing.content_name.as_ref()?;
+        if closing.has_precondition || self.is_exclusive {
+            return None;
+        }
+
+        let mut file = self.describe(closing, content_name, &self.file.attributes().await.ok()?, None)?;
+        let hash = self.file.promise_content().await?.hash;
+        file.record.sha256 = hash.as_ref().map(PrefixHash::finish);
+        file.record.version = None;
+        Some(file)
+    }
+
+    fn describe(
+        &self,
+        closing: &Closing,
+        content_name: &[u8],
+        attributes: &Attributes,
+        hash: Option<&PrefixHash>,
+    ) -> Option<NewFile> {
+        let id = ContentName::parse(content_name)?.id;
+        let place = place_of(&closing.location.mounted);
+
+        let client = self.layer.client.as_deref()?;
+        let mut record = client.new_record(&closing.location, attributes, Stage::Missing, closing.tracking.clone())?;
+        record.sha256 = hash
+            .filter(|hash| hash.length() == attributes.size)
+            .map(PrefixHash::finish);
+
+        Some(NewFile {
+            id: id.to_owned(),
+            content: place.path.parent()?.join(content_name).ok()?,
+            record,
+            started: Tracking::time_of(id)?,
+            replaced: closing.replaced_record.clone(),
+        })
+    }
+}
+
+impl Closing {
+    /// Notes in `stored` how the upload has got its name.
+    fn apply(&self, named: Named, stored: &mut Published) {
+        match named {
+            Named::ByRecord => stored.replaced_size = self.replaced.as_ref().map(|file| file.attributes.size),
             Named::Published { replaced_size } => {
                 stored.replaced_size = replaced_size;
                 stored.content_name = None;
             }
         }
-        Ok(())
-    }
-
-    fn describe(&self, closing: &Closing, stored: &Published, content_name: &[u8]) -> Option<NewFile> {
-        let id = ContentName::parse(content_name)?.id;
-        let folder = place_of(&closing.location.mounted).path.parent()?;
-
-        let client = self.layer.client.as_deref()?;
-        let tracking = closing.tracking.clone();
-        let mut record = client.new_record(&closing.location, &stored.attributes, Stage::Missing, tracking)?;
-        let hash = stored.hash.as_ref();
-        let hash = hash.filter(|hash| hash.length() == stored.attributes.size);
-        record.sha256 = hash.map(PrefixHash::finish);
-
-        Some(NewFile {
-            id: id.to_owned(),
-            content: folder.join(content_name).ok()?,
-            record,
-            started: Tracking::time_of(id)?,
-            replaced: closing.replaced.as_ref().map(|file| file.known.id.clone()),
-        })
     }
 }
 
@@ -258,13 +331,7 @@ impl WritableFile for Upload {
             }
         };
 
-        let mut committed = self.file.commit().await?;
-        if let Committed::Published(stored) = &mut committed
-            && let Some(content_name) = stored.content_name.clone()
-        {
-            self.name(&closing, stored, &content_name).boxed().await?;
-        }
-        Ok(committed)
+        self.store(&closing).boxed().await
     }
 
     fn set_precondition(&self, precondition: Precondition) -> Result<(), VfsError> {

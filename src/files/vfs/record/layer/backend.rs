@@ -28,7 +28,7 @@ impl RecordLayer {
         request: &Request,
         authorize: impl FnOnce(&Location) -> Result<(), VfsError>,
     ) -> Result<Option<Request>, VfsError> {
-        self.catch_up_if_unknown(&request.mounted).await;
+        self.refresh_if_unknown(&request.mounted).await;
         let Some(file) = self.find(request).await? else {
             return Ok(None);
         };
@@ -58,6 +58,13 @@ impl Backend for RecordLayer {
         self.stat_with_records(request, follow).await
     }
 
+    async fn stat_target(&self, request: &Request) -> Result<Attributes, VfsError> {
+        if self.client.is_some() || self.has_record(&request.mounted) {
+            return self.stat_with_records(request, false).await;
+        }
+        self.stored.stat_target(request).await
+    }
+
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, VfsError> {
         if request.mounted.storage.spec.is_remote() {
             return self.stored.list(request).await;
@@ -65,14 +72,14 @@ impl Backend for RecordLayer {
 
         let place = place_of(&request.mounted);
         if self.client.is_some() && is_emptied(&(self.vfs.view)(), &place) {
-            self.vfs.records.catch_up().await;
+            self.vfs.records.refresh().await;
         }
         let listing = Listing::open(self.vfs.clone(), self.stored.clone(), request, place).await?;
         Ok(Box::new(listing))
     }
 
     async fn open_for_reading(&self, request: &Request) -> Result<Arc<dyn File>, VfsError> {
-        self.catch_up(&request.mounted).await;
+        self.refresh(&request.mounted).await;
         if let Some(found) = self.find(request).await? {
             let location = Location::from(request.mounted.clone());
             let granted = request
@@ -147,7 +154,7 @@ impl Backend for RecordLayer {
     }
 
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, VfsError> {
-        self.catch_up_if_unknown(&request.mounted).await;
+        self.refresh_if_unknown(&request.mounted).await;
         match self.rename_record(request, to, overwrite).await? {
             Some(renamed) => Ok(renamed),
             None => self.rename_stored(request, to, overwrite).await,
@@ -161,7 +168,7 @@ impl Backend for RecordLayer {
 
     async fn create_hard_link(&self, request: &Request, link: &MountedPath) -> Result<NewName, VfsError> {
         self.check_free(&for_path(request, link)).await?;
-        self.catch_up_if_unknown(&request.mounted).await;
+        self.refresh_if_unknown(&request.mounted).await;
         self.settle(&request.mounted).await?;
         self.stored.create_hard_link(request, link).await
     }

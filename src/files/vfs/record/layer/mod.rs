@@ -17,6 +17,7 @@ use argosy_storage::{
 
 use super::file::Upload;
 use super::handover::{folder_of, is_emptied};
+use super::stored_version;
 use super::table::contended;
 use crate::context::OpContext;
 use crate::{Inner, VfsError};
@@ -91,16 +92,16 @@ impl RecordLayer {
     }
 
     /// Waits for what another node has done at `mounted`, if a client may have caused that a moment ago.
-    async fn catch_up(&self, mounted: &MountedPath) {
+    async fn refresh(&self, mounted: &MountedPath) {
         if self.has_record(mounted) || self.client.is_some() && self.is_on_route(mounted) {
-            self.vfs.records.catch_up().await;
+            self.vfs.records.refresh().await;
         }
     }
 
-    /// Like [`catch_up`](Self::catch_up), before a compare-and-set, which fails if the record is outdated.
-    async fn catch_up_if_unknown(&self, mounted: &MountedPath) {
+    /// Like [`refresh`](Self::refresh), before a compare-and-set, which fails if the record is outdated.
+    async fn refresh_if_unknown(&self, mounted: &MountedPath) {
         if !self.has_record(mounted) {
-            self.catch_up(mounted).await;
+            self.refresh(mounted).await;
         }
     }
 
@@ -131,7 +132,7 @@ impl RecordLayer {
         };
         let content = Request { mounted, caller };
 
-        let (named, attributes) = tokio::join!(self.stored.stat(request, false), self.stored.stat(&content, false));
+        let (named, attributes) = tokio::join!(self.stored.stat_target(request), self.stored.stat(&content, false));
         if !is_absent(&named) {
             return named.map(|_| None);
         }
@@ -175,20 +176,20 @@ impl RecordLayer {
 
     async fn stat_with_records(&self, request: &Request, follow: bool) -> Result<Attributes, VfsError> {
         if self.has_record(&request.mounted) {
-            self.vfs.records.catch_up().await;
+            self.vfs.records.refresh().await;
         } else {
             // Only a name that the storage does not have depends on the records.
-            let mut caught_up = std::pin::pin!(futures_util::future::maybe_done(self.catch_up(&request.mounted)));
+            let mut refreshed = std::pin::pin!(futures_util::future::maybe_done(self.refresh(&request.mounted)));
             let found = tokio::select! {
                 biased;
                 found = self.stored.stat(request, follow) => found,
-                never = async { caught_up.as_mut().await; std::future::pending().await } => never,
+                never = async { refreshed.as_mut().await; std::future::pending().await } => never,
             };
             if !is_absent(&found) {
                 return found;
             }
 
-            caught_up.await;
+            refreshed.await;
             if !self.has_record(&request.mounted) {
                 return found;
             }
@@ -203,7 +204,7 @@ impl RecordLayer {
     async fn open_upload(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn WritableFile>, VfsError> {
         // A new file finds out at its close whether its name is still free.
         if self.has_record(&request.mounted) || !options.starts_new_file() {
-            self.catch_up(&request.mounted).await;
+            self.refresh(&request.mounted).await;
         }
 
         if let Some(existing) = self.find(request).await? {
@@ -264,7 +265,7 @@ impl RecordLayer {
 
     /// Withdraws the client's own file and returns its size. Any other file is settled instead.
     async fn withdraw(&self, request: &Request) -> Result<Option<u64>, VfsError> {
-        self.catch_up_if_unknown(&request.mounted).await;
+        self.refresh_if_unknown(&request.mounted).await;
 
         for _ in 0..MAX_ATTEMPTS {
             let found = self.find(request).await?;
@@ -304,7 +305,7 @@ impl RecordLayer {
                 return Ok(None);
             }
             let (source, replaced, named) =
-                tokio::join!(self.find(request), self.find(&target), self.stored.stat(&target, false));
+                tokio::join!(self.find(request), self.find(&target), self.stored.stat_target(&target));
             let Some(source) = source?.filter(|file| self.is_open_to_client(file)) else {
                 return Ok(None);
             };
@@ -326,6 +327,7 @@ impl RecordLayer {
             let progress = client.new_progress(&renamed.location, source.attributes.size, true);
             let mut record = source.known.renamed(place.clone(), progress);
             record.node = self.vfs.node_id();
+            record.version = Some(stored_version(&source.attributes));
 
             let mut changes = Vec::from_iter(replaced.as_ref().map(|file| file.known.withdrawal()));
             changes.push(source.known.change_to(Some(record)));
@@ -346,7 +348,7 @@ impl RecordLayer {
         let location = Location::from(to.clone());
 
         // A rename that is refused must not hand a file over.
-        self.catch_up(to).await;
+        self.refresh(to).await;
         if self.has_record(&request.mounted) || self.has_record(to) {
             let source = self.stat_with_records(request, false).await?;
             request.caller.authorize_rename(source.file_type, &from, &location)?;

@@ -19,13 +19,14 @@ use argosy_delivery::{Content, Fault, FaultKind, Hold, Record, SetAside, Source,
 use argosy_model::catalog::AfterDelivery;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_storage::identity::Evidence;
 use argosy_storage::names::UNDELIVERED_FOLDER;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use super::{Attempt, Subject, step_fault};
 use crate::copy;
-use crate::endpoint::identity::{Evidence, Expected};
+use crate::endpoint::identity::Expected;
 use crate::endpoint::{CopyPlace, Disposal, Handle, SharedPlace, copy_name, encode_version};
 use crate::engine::TransferRun;
 use crate::engine::config::Config;

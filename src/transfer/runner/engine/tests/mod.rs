@@ -113,8 +113,8 @@ impl Tracker for Alice {
         None
     }
 
-    async fn file(&self, _: &str) -> Option<TrackedFile> {
-        None
+    async fn file(&self, _: &str) -> Result<Option<TrackedFile>, NotIndexed> {
+        Ok(None)
     }
 
     async fn find_since(&self, location: &StoragePath, _: UnixMillis) -> Result<Option<Placement>, NotIndexed> {

@@ -323,6 +323,30 @@ async fn temporary_object_is_copied_within_azure_full_tier() {
 
 #[tokio::test]
 #[ignore = "needs MinIO"]
+async fn small_content_is_promised_and_then_stored_whatever_has_its_name() {
+    const CONTENT: &str = ".argosy-file-0123456789abcdef0123.1-0000000000000001.file";
+
+    for (size, is_promised) in [(1000, true), (5 << 20, false)] {
+        let [node, _] = nodes(Flavor::coordinated());
+        let data = content(size);
+
+        let file = node.try_open("file", "ct").await.unwrap();
+        for (index, piece) in data.chunks(1 << 20).enumerate() {
+            let offset = (index as u64) << 20;
+            file.write_at(offset, Bytes::copy_from_slice(piece)).await.unwrap();
+        }
+        assert!(file.promise_content().await.is_none());
+        file.store_as(Some(CONTENT.into())).await;
+        assert_eq!(file.promise_content().await.is_some(), is_promised);
+
+        node.bucket.put("file", b"other");
+        file.commit().await.unwrap();
+        node.assert_content(if is_promised { CONTENT } else { "file" }, &data);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
 async fn content_is_stored_under_its_id_unless_its_name_is_taken() {
     const CONTENT: &str = ".argosy-file-0123456789abcdef0123.1-0000000000000001.file";
 
