@@ -157,7 +157,6 @@ fn sessions_are_listed_and_closed_from_any_node() {
     let close_path = format!("/api/v1/sessions/{}/close", session_on_n2["id"].as_str().unwrap());
     shared.api(2).post(&close_path, &json!({})).assert_ok();
     clients[1].expect_within("ended", limits::ENFORCED);
-    assert_eq!(account.sessions(&shared, 0).len(), 2);
     eventually("the session is closed", limits::LINE, || {
         let response = shared.api(2).post(&close_path, &json!({}));
         if response.status == 404 {
@@ -166,6 +165,7 @@ fn sessions_are_listed_and_closed_from_any_node() {
             Err(response.text())
         }
     });
+    assert_eq!(account.sessions(&shared, 0).len(), 2);
     for client in [0, 2] {
         clients[client].send("list /");
         assert!(clients[client].expect("command")["error"].is_null());
