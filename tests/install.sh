@@ -14,9 +14,10 @@ install_main_programs() {
         packages+=("${entry#*=}")
     done
 
-    if ! /usr/bin/python3 -c 'import ensurepip' 2>/dev/null; then
-        programs+=("Python's venv module")
-        packages+=(python3-venv)
+    # What runs on a node is tested with Debian's Python. The clients and linters use the one of .python-version.
+    if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; then
+        echo "error: the tests need Python 3.15 or later as python3" >&2
+        exit 1
     fi
     [ "${#programs[@]}" -gt 0 ] || return 0
 
@@ -81,17 +82,22 @@ install_python_packages() {
     local venv="$1" wanted="$2"
     cmp -s "$wanted" "$venv/installed" && return 0
     rm -rf "$venv"
-    /usr/bin/python3 -m venv "$venv" && "$venv/bin/pip" install -q -r "$wanted" && cp "$wanted" "$venv/installed"
+    python3 -m venv "$venv" && "$venv/bin/pip" install -q -r "$wanted" && cp "$wanted" "$venv/installed"
 }
 
 install_python_clients() { install_python_packages "$target/test-venv" tests/clients/requirements.txt; }
 
+require_node() {
+    node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' 2>/dev/null && return 0
+    echo "error: this needs Node.js 26 or later" >&2
+    return 1
+}
+
 # axe checks the accessibility of web pages.
 install_axe() {
-    local wanted="axe-core@4.14.1" folder="$target/axe"
+    local wanted="axe-core@4.14.2" folder="$target/axe"
     [ "$(cat "$folder/installed" 2>/dev/null)" = "$wanted" ] && return 0
-    # Node.js installed from elsewhere includes npm, and Debian's npm pulls in hundreds of packages.
-    { command -v npm || install_packages npm; } && mkdir -p "$folder" &&
+    require_node && rm -rf "$folder" && mkdir -p "$folder" &&
         (cd "$folder" && npm pack --silent "$wanted" && tar -xzf axe-core-*.tgz --strip-components=1 package/axe.min.js) &&
         echo "$wanted" >"$folder/installed"
 }
@@ -99,7 +105,7 @@ install_axe() {
 # Installs the npm packages NAME@VERSION after the first argument in test-tools/FIRST.
 install_npm_tool() {
     local folder="$target/test-tools/$1" wanted="${*:2}"
-    command -v npm || install_packages npm || return
+    require_node || return
     [ "$(cat "$folder/installed" 2>/dev/null)" = "$wanted" ] && return 0
     mkdir -p "$folder" && npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$folder" "${@:2}" &&
         echo "$wanted" >"$folder/installed"
@@ -132,8 +138,7 @@ install_main_tools() {
 install_lint_tools() {
     install_python_clients && install_conda_tool shellcheck shellcheck=0.11.0 &&
         install_python_packages "$target/test-tools/lint-python" tests/lint/requirements.txt &&
-        # ESLint 10 does not support the Node.js of Debian 12.
-        install_npm_tool lint-node eslint@9.39.1 @eslint/js@9.39.1 globals@17.16.0 typescript@5.9.3
+        install_npm_tool lint-node eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 typescript@7.1.2
 }
 
 install_integration_tools() {
@@ -146,8 +151,7 @@ install_integration_tools() {
         install_server "samba-ad-dc smbd nmbd" samba smbclient &&
         install_packages libwrap0 && extract_packages vsftpd vsftpd && extract_packages oscrypto python3-oscrypto &&
         install_axe && install_conda_tool garage-2.2 garage=2.2.0 &&
-        # A real OpenID provider. Version 9 does not support the Node.js of Debian 12.
-        install_npm_tool oidc-provider oidc-provider@8.8.1
+        install_npm_tool oidc-provider oidc-provider@9.17.0
 }
 
 # No registry has a binary of a supported Garage. The build takes about 17 CPU minutes.
@@ -190,7 +194,7 @@ install_openapi_tools() {
     install_conda_tool nodejs nodejs=22.21.1 || return
     [ "$(cat "$folder/installed" 2>/dev/null)" = "${python[*]} ${node[*]}" ] && return 0
     rm -rf "$folder"
-    /usr/bin/python3 -m venv "$folder" && "$folder/bin/pip" install -q "${python[@]}" &&
+    python3 -m venv "$folder" && "$folder/bin/pip" install -q "${python[@]}" &&
         npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$folder" "${node[@]}" &&
         echo "${python[*]} ${node[*]}" >"$folder/installed"
 }
@@ -212,17 +216,17 @@ install_full_tools() {
         install_server containerd containerd containernetworking-plugins rpm runc && install_conda_tool actionlint actionlint=1.7.12 &&
         install_conda_tool kubernetes kubernetes-{client,node,server}=1.34.3 kubernetes-helm=4.2.0 coredns=1.8.4 etcd=3.4.16 &&
         install_packages gcc-mingw-w64-x86-64-win32 wine wine64 &&
-        install_conda_tool rust-src "rust-src=$(rustc --version | cut -d ' ' -f 2)" &&
+        rustup target add x86_64-pc-windows-gnu &&
         cargo build --quiet --locked --manifest-path tests/independent/Cargo.toml --target-dir "$target/independent"
 }
 
-# Installs a compiler with the standard library for macOS, which conda-forge does not have for 1.95, and Zig for the C code.
+# Installs the standard library for macOS, and Zig for the C code.
 install_macos_tools() {
     local folder="$target/test-tools/zig" wanted=(cargo-zigbuild==0.24.1 ziglang==0.17.1)
-    install_packages fuse3 iproute2 ntfs-3g && install_conda_tool rust-macos {rust,rust-std-aarch64-apple-darwin}=1.96.0 || return
+    install_packages fuse3 iproute2 ntfs-3g && rustup target add aarch64-apple-darwin || return
     [ "$(cat "$folder/installed" 2>/dev/null)" = "${wanted[*]}" ] && return 0
     rm -rf "$folder"
-    /usr/bin/python3 -m venv "$folder" && "$folder/bin/pip" install -q "${wanted[@]}" && echo "${wanted[*]}" >"$folder/installed"
+    python3 -m venv "$folder" && "$folder/bin/pip" install -q "${wanted[@]}" && echo "${wanted[*]}" >"$folder/installed"
 }
 
 # Extracts a kernel for the virtual machines. Installing it would change what this machine boots.

@@ -22,7 +22,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+      image: rust:1.100.1-bookworm
       # The system tests create namespaces and mounts.
       options: --privileged --init --shm-size 2g
     steps:
@@ -32,6 +32,16 @@ jobs:
           fetch-depth: ${{ matrix.part == 'upgrade' && '0' || '1' }}
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
       # Keeps the compiled dependencies. Clippy compiles them differently, and the other parts share one build.
       - uses: Swatinem/rust-cache@v2
         with:

@@ -23,8 +23,8 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95.0 --profile minimal
-      - run: rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal
+      - run: rustup default 1.100.1
       - uses: Swatinem/rust-cache@v2
       - run: cargo build --locked
       - run: tests/macos/demo target/debug/argosy

@@ -1,7 +1,7 @@
 # The image for compose.yaml in the root of the repository. It is not for production; see Containerfile.
 
 # The base must provide Rust, a C compiler, Python, curl and the OpenSSH client. The tag selects x86-64 or ARM64.
-ARG BASE=docker.io/library/rust:1.95.0-bookworm
+ARG BASE=docker.io/library/rust:1.100.1-bookworm
 
 FROM ${BASE} AS build
 WORKDIR /source

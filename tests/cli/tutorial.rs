@@ -11,7 +11,7 @@ use crate::support::{process, repository_root};
 fn to_script(page: &str) -> String {
     let mut script = "set -euxo pipefail\n".to_owned();
     let parts: Vec<_> = page.split("```").collect();
-    for pair in parts.chunks_exact(2) {
+    for pair in parts.as_chunks::<2>().0 {
         let Some(block) = pair[1].strip_prefix("sh\n") else {
             continue;
         };

@@ -289,7 +289,7 @@ fn node_bounds_what_a_gateway_sends() {
         let Control { sender, mut messages } = control;
         let client = SocketAddr::from(([203, 0, 113, 1], 1));
         let flood = async {
-            for id in 0.. {
+            for id in 0..=u64::MAX {
                 let to = service("sftp");
                 let local = client;
                 sender

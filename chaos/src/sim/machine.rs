@@ -61,8 +61,8 @@ fn decode_numbers<const N: usize>(item: &'static str, bytes: &[u8]) -> Result<[u
     if bytes.len() != N * 8 {
         return Err(length_error());
     }
-    for (number, chunk) in decoded.iter_mut().zip(bytes.chunks_exact(8)) {
-        *number = u64::from_be_bytes(chunk.try_into().map_err(|_| length_error())?);
+    for (number, chunk) in decoded.iter_mut().zip(bytes.as_chunks().0) {
+        *number = u64::from_be_bytes(*chunk);
     }
     Ok(decoded)
 }
@@ -86,7 +86,7 @@ impl<const LEVEL: u32> StateMachine for Registers<LEVEL> {
     const MAX_FEATURE_LEVEL: u32 = LEVEL;
 
     fn encode_command(put: &Put) -> Vec<u8> {
-        let expected = put.expected.map_or(u64::MAX, |expected| expected);
+        let expected = put.expected.unwrap_or(u64::MAX);
         encode_numbers(&[u64::from(put.level), put.number, put.key, put.guard, expected])
     }
 

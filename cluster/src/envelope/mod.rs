@@ -340,7 +340,7 @@ fn frame(kind: u8, body: &[u8]) -> Bytes {
 /// Serializes and frames a struct. Serializing plain data to memory cannot fail; if it did, `unpack` would reject the
 /// empty body.
 fn pack<T: Serialize + ?Sized>(kind: u8, body: &T) -> Bytes {
-    frame(kind, &postcard::to_stdvec(body).unwrap_or_default())
+    frame(kind, &postcard::to_vec(body).unwrap_or_default())
 }
 
 /// Splits a frame into kind and body. Fails if the format version is unknown.

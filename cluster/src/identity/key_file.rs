@@ -218,7 +218,7 @@ pub(crate) fn reseal(dir: &Path, current: Option<&Passphrase>, new: Option<&Pass
 pub(super) fn write(dir: &Path, secrets: &SecretsV1, seal: Option<&SealingKey>) -> Result<(), NodeError> {
     let path = dir.join(SECRET_FILE);
     let to_error = |reason: String| NodeError::new(format!("failed to write key file {}: {reason}", path.display()));
-    let plaintext = postcard::to_stdvec(secrets).map(Zeroizing::new);
+    let plaintext = postcard::to_vec(secrets).map(Zeroizing::new);
     let plaintext = plaintext.map_err(|e| to_error(e.to_string()))?;
     let (format, body) = match seal {
         None => (PLAINTEXT, plaintext),

@@ -74,8 +74,8 @@ impl SealingKey {
     pub(crate) fn new(passphrase: &Passphrase) -> Result<Self, NodeError> {
         let mut header = [0; HEADER_BYTES];
         let costs = [limits::SEAL_MEMORY_KIB, limits::SEAL_PASSES, limits::SEAL_LANES];
-        for (field, cost) in header.chunks_exact_mut(4).zip(costs) {
-            field.copy_from_slice(&cost.to_be_bytes());
+        for (field, cost) in header.as_chunks_mut().0.iter_mut().zip(costs) {
+            *field = cost.to_be_bytes();
         }
         header[12..].copy_from_slice(&random::<SALT_BYTES>()?);
         Self::derive(header, passphrase).map_err(|error| NodeError::new(error.to_string()))

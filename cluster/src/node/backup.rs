@@ -158,7 +158,7 @@ fn write(
     state: &StateSnapshot,
 ) -> Result<(), BackupError> {
     let mut plaintext = Encryptor::new(output, passphrase)?;
-    let manifest = Zeroizing::new(postcard::to_stdvec(manifest).map_err(io::Error::other)?);
+    let manifest = Zeroizing::new(postcard::to_vec(manifest).map_err(io::Error::other)?);
     plaintext.write_all(&(manifest.len() as u32).to_be_bytes())?;
     plaintext.write_all(&manifest)?;
     format::write(&mut plaintext, state).map_err(BackupError::Io)?;

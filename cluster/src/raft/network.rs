@@ -235,6 +235,7 @@ pub(super) struct Connection<RT, T> {
 }
 
 impl<RT: AsyncRuntime, T: PeerTransport> Connection<RT, T> {
+    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     async fn send_request<Q: Framed, A: Framed>(
         &self,
         rpc: Rpc,

@@ -337,7 +337,7 @@ fn into_response(result: Result<ResponseBody, StatusError>) -> Response<Either<F
             for text in std::iter::once(&mut message.detail).chain(&mut message.hint) {
                 text.truncate(text.floor_char_boundary(limits::MAX_ERROR_MESSAGE_BYTES));
             }
-            let body = postcard::to_stdvec(&message).unwrap_or_default();
+            let body = postcard::to_vec(&message).unwrap_or_default();
             let mut response = Response::new(Either::Left(Full::new(Bytes::from(body))));
             *response.status_mut() = StatusCode::from_u16(status)
                 .ok()

@@ -126,7 +126,7 @@ impl Retention {
         let mut in_manifest = None;
         let mut is_failing = false;
 
-        for round in 0_u64.. {
+        for round in 0..=u64::MAX {
             let journal = &self.replication.node.journal;
             journal.set_account_budget(self.replication.node.view().audit_settings().account_budget());
             journal.summarize_failures();

@@ -19,7 +19,7 @@ pub const TOKEN_PREFIX: &str = "argosy_";
 pub fn new_token() -> Result<Zeroizing<String>, RandomError> {
     let secret = Zeroizing::new(random::<32>()?);
     let text = Zeroizing::new(base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(*secret));
-    Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", &*text)))
+    Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", *text)))
 }
 
 /// Hashes `bytes` at the cost of a password hash (argon2id with 19 MiB and 2 passes), to resist brute force.

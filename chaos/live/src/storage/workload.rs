@@ -331,9 +331,9 @@ impl<'a> Workload<'a> {
     /// Returns a violation on timeout.
     pub fn await_service(&self) -> Result<(), Violation> {
         let before = self.counts();
-        for node in 0..NODES {
+        for (node, earlier) in before.acknowledged.into_iter().enumerate() {
             // Four uploads are one of each kind.
-            let is_served = || self.counts().acknowledged[node] >= before.acknowledged[node] + 4;
+            let is_served = || self.counts().acknowledged[node] >= earlier + 4;
             wait_until(&format!("n{} accepts uploads", node + 1), is_served)?;
         }
         let is_served = || self.counts().races_won >= before.races_won + NODES as u64;

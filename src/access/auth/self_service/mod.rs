@@ -462,7 +462,7 @@ fn new_secret(account: &Name) -> Result<Zeroizing<String>, RandomError> {
     let secret = Zeroizing::new(random::<32>()?);
     let secret = Zeroizing::new(URL_SAFE_NO_PAD.encode(*secret));
     let account = URL_SAFE_NO_PAD.encode(account.as_str());
-    Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}.{account}", &*secret)))
+    Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}.{account}", *secret)))
 }
 
 /// Returns the account name embedded in a token, or `None` if the token is malformed.

@@ -20,7 +20,7 @@ struct FakeWriter {
 impl AccountWriter for FakeWriter {
     fn write(&self, change: CredentialChange) -> futures_util::future::BoxFuture<'_, Result<(), AccountWriteError>> {
         use std::sync::atomic::Ordering::SeqCst;
-        let conflict = self.conflicts.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1));
+        let conflict = self.conflicts.try_update(SeqCst, SeqCst, |left| left.checked_sub(1));
         if conflict.is_ok() {
             return Box::pin(std::future::ready(Err(AccountWriteError::Stale)));
         }

@@ -67,12 +67,6 @@ impl From<rusqlite::Error> for IndexError {
     }
 }
 
-impl From<postcard::Error> for IndexError {
-    fn from(error: postcard::Error) -> Self {
-        Self::Unusable(error.to_string())
-    }
-}
-
 /// How far a journal has been indexed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Position {

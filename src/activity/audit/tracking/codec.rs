@@ -56,11 +56,12 @@ impl FromSql for Hex {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, IndexError> {
-    Ok(postcard::to_stdvec(value)?)
+    postcard::to_vec(value).map_err(|error| IndexError::Unusable(error.to_string()))
 }
 
 pub(super) fn decode<T: DeserializeOwned>(row: &Row<'_>, column: usize) -> Result<T, IndexError> {
-    Ok(postcard::from_bytes(&row.get::<_, Vec<u8>>(column)?)?)
+    let bytes: Vec<u8> = row.get(column)?;
+    postcard::from_bytes(&bytes).map_err(|error| IndexError::Unusable(error.to_string()))
 }
 
 /// Runs a query for one column of encoded values.

@@ -116,7 +116,7 @@ impl MemoryBudget {
 
     fn take(&self, bytes: u64, limit: u64) -> Option<MemoryPermit> {
         let add = |used: u64| used.checked_add(bytes).filter(|total| *total <= limit);
-        self.0.used.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).ok()?;
+        self.0.used.try_update(Ordering::SeqCst, Ordering::SeqCst, add).ok()?;
         let shared = self.0.clone();
         Some(MemoryPermit { shared, bytes })
     }

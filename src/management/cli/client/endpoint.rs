@@ -231,7 +231,7 @@ impl Endpoint {
         if let (Self::Server { .. }, Some(remote)) = (self, remote)
             && !remote.token.is_empty()
         {
-            let value = Zeroizing::new(format!("Bearer {}", &*remote.token));
+            let value = Zeroizing::new(format!("Bearer {}", *remote.token));
             let mut value = HeaderValue::from_str(&value)
                 .map_err(|_| CliError::usage("the API token contains invalid characters"))?;
             value.set_sensitive(true);

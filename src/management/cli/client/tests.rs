@@ -45,7 +45,7 @@ impl MockServers {
         let requests = self.requests.clone();
         let responses = responses.to_vec();
         tokio::spawn(async move {
-            for index in 0.. {
+            for index in 0..=usize::MAX {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut head = vec![0; 4096];
                 let length = stream.read(&mut head).await.unwrap();

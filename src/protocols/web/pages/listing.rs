@@ -339,7 +339,7 @@ fn natural_cmp(a: &str, b: &str) -> Ordering {
 /// Paths in the same folder have long shared prefixes, and comparing chunks is much faster than comparing characters.
 fn shared_prefix_len(a: &str, b: &str) -> usize {
     const CHUNK: usize = 32;
-    let chunks = a.as_bytes().chunks_exact(CHUNK).zip(b.as_bytes().chunks_exact(CHUNK));
+    let chunks = std::iter::zip(a.as_bytes().as_chunks::<CHUNK>().0, b.as_bytes().as_chunks::<CHUNK>().0);
     let prefix = &a[..a.floor_char_boundary(CHUNK * chunks.take_while(|(a, b)| a == b).count())];
     prefix
         .trim_end_matches(|character: char| character.is_ascii_digit())

@@ -42,7 +42,7 @@ impl TransferRun {
     pub(super) async fn select_arrivals(&self, config: &Config) -> Infallible {
         let trigger = &config.spec.trigger;
         if config.spec.paused || !trigger.is_continuous() {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         loop {
             let due = self.arrivals.take(&self.node.clock, ARRIVAL_BATCH).await;

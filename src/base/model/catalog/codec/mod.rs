@@ -213,7 +213,9 @@ pub fn encode_row<T>(object: &Object<T>, spec: &RawValue) -> Arc<[u8]> {
         changed_by: &object.changed_by,
         changed_at: object.changed_at,
     };
-    let mut row = postcard::to_extend(&header, vec![VERSION]).unwrap_or_default();
+    let mut row = vec![VERSION];
+    // Writing plain data to a vector cannot fail.
+    let _ = postcard::to_extend(&header, &mut row);
     row.extend_from_slice(spec.get().as_bytes());
     row.into()
 }

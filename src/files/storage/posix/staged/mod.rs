@@ -391,9 +391,7 @@ impl StagedUpload {
     /// upload is about to be interrupted.
     pub(super) fn try_add_writer(&self) -> bool {
         let add = |writers: usize| (writers > 0).then_some(writers + 1);
-        self.writers
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add)
-            .is_ok()
+        self.writers.try_update(Ordering::SeqCst, Ordering::SeqCst, add).is_ok()
     }
 
     /// Unregisters a writer and returns whether it was the last one.
