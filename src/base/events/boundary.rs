@@ -146,6 +146,8 @@ pub(crate) fn confine<'a>(
         Event::AdminFileRenamed { file, .. }
         | Event::AdminFileMoved { file, .. }
         | Event::AdminFileDeleted { file, .. }
+        | Event::AdminFileRestored { file, .. }
+        | Event::AdminFileErased { file, .. }
         | Event::AdminFileDownloaded { file, .. }
         | Event::AdminFileUploaded { file, .. } => {
             boundary.limit_pending(&mut file.pending);

@@ -187,6 +187,8 @@ impl Event {
             Self::AdminFileRenamed { file, .. }
             | Self::AdminFileMoved { file, .. }
             | Self::AdminFileDeleted { file, .. }
+            | Self::AdminFileRestored { file, .. }
+            | Self::AdminFileErased { file, .. }
             | Self::AdminFileDownloaded { file, .. }
             | Self::AdminFileUploaded { file, .. } => Some(&**file),
             _ => None,
@@ -1255,6 +1257,40 @@ events! {
         request: AdminRequest,
         #[serde(flatten)]
         file: Box<HandledFile>,
+    },
+    /// An administrator copied the archived file at `path` to `target`.
+    #[event(497, "admin-file-restored", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} restored {file} from the archive")]
+    AdminFileRestored {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(flatten)]
+        file: Box<HandledFile>,
+    },
+    /// An owner destroyed one copy of a file, in the archive or outside it.
+    #[event(498, "admin-file-erased", Info, request.outcome.code())]
+    #[sentence(OnSuccess, "{user} erased {file}")]
+    AdminFileErased {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(flatten)]
+        file: Box<HandledFile>,
+    },
+    /// The period of the `files` in the folder `path` of the archive has ended, and they were removed.
+    #[event(500, "archive-expired", Info, Success)]
+    ArchiveExpired {
+        storage: Name,
+        #[serde(flatten, serialize_with = "json::path")]
+        path: VirtualPath,
+        files: u64,
+    },
+    /// The storage ran out of space, so the archive gave up `files` early. `only_copies` of them had reached no recipient.
+    #[event(501, "archive-evicted", Warning, Success)]
+    ArchiveEvicted {
+        storage: Name,
+        files: u64,
+        only_copies: u64,
+        bytes: u64,
     },
     /// An administrator tested a storage. `write` tells whether the test was to create and remove a file.
     #[event(261, "storage-tested", Info, request.outcome.code())]

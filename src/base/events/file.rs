@@ -327,6 +327,10 @@ file_verbs! {
     #[event(38, "file-moved")]
     #[sentence(Always, "{user} renamed the folder of {file}", "{file} was moved")]
     Moved,
+    /// A partner has deleted a file without downloading it. This follows `file-deleted`, and `target_storage_path` is in the archive.
+    #[event(39, "file-deleted-unread")]
+    #[sentence(Always, "{user} had not downloaded {file} before deleting it")]
+    DeletedUnread,
     /// The scanner `scanner` found `threat` in an upload, which was not published. `quarantine_path` is its copy.
     #[event(250, "file-infected")]
     #[sentence(Always, "{file} from {user} contains {threat}", "{file} was rejected because it contains malware")]

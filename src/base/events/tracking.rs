@@ -265,6 +265,9 @@ pub struct TrackedFile {
     /// The partners from and to which it goes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partners: Vec<Name>,
+    /// The one among them that has sent it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_partner: Option<Name>,
     /// The storage on which it arrived.
     pub storage: Option<Name>,
     /// The size in bytes. For a rejected file, the bytes that were received.
@@ -291,7 +294,31 @@ pub struct TrackedFile {
     pub renamed_by: Vec<String>,
 }
 
+/// Which way a file goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Direction {
+    /// It comes from a partner.
+    Inbound,
+    /// It goes to a partner.
+    Outbound,
+}
+
+impl std::fmt::Display for Direction {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
+
 impl TrackedFile {
+    /// Returns `None` if it concerns no partner. A file from one partner to another is inbound.
+    pub fn direction(&self) -> Option<Direction> {
+        match self.from_partner {
+            Some(_) => Some(Direction::Inbound),
+            None => (!self.partners.is_empty()).then_some(Direction::Outbound),
+        }
+    }
+
     /// Returns what events say about the file's identity.
     pub fn tracking(&self) -> Tracking {
         Tracking {

@@ -294,6 +294,8 @@ pub enum RemedyAction {
     Rename,
     /// Delete a file.
     Delete,
+    /// Put a file from the archive back.
+    Restore,
     /// Release held files.
     Release,
     /// End the pause of the transfer or the partner.

@@ -137,11 +137,8 @@ pub trait Storage {
     /// Returns whether both files of `size` bytes have the same content, or `None` if one of them is gone.
     async fn is_copy(&self, copy: &VirtualPath, content: &VirtualPath, size: u64) -> Result<Option<bool>, Self::Error>;
 
-    /// Returns the folder for content that was never acknowledged, which then exists.
-    async fn archive_folder(&self) -> Result<VirtualPath, Self::Error>;
-
-    /// Reports that the content of `record` is now at `path` in that folder. It may be called more than once.
-    fn report_archived(&self, record: &FileRecord, path: VirtualPath);
+    /// Moves the `content` of `record` to the archive, if it exists. If that is interrupted, it may be in both places.
+    async fn archive(&self, record: &FileRecord, content: &VirtualPath) -> Result<(), Self::Error>;
 
     /// Reports that a step has been committed as `record`.
     fn report_step(&self, record: &FileRecord);

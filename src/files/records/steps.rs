@@ -1,4 +1,4 @@
-//! Hands a file over, and publishes, deletes or archives its content.
+//! Hands a file over, and publishes or archives its content.
 
 use argosy_model::catalog::tables::file_records::{FileRecord, RecordChange, Stage};
 use argosy_model::path::{PathError, VirtualPath};
@@ -44,7 +44,7 @@ impl<T: Table, S: Storage> Protocol<'_, T, S> {
         Err(RecordError::Contended)
     }
 
-    /// Publishes, deletes or archives the content of the record `id`, as its stage says.
+    /// Publishes or archives the content of the record `id`, as its stage says.
     pub async fn advance(&self, id: &str) -> Result<(), RecordError<S::Error>> {
         for _ in 0..MAX_ATTEMPTS {
             let known = Known::get(&self.table.applied(), id);
@@ -116,8 +116,9 @@ impl<T: Table, S: Storage> Protocol<'_, T, S> {
     async fn take_step(&self, known: &Known) -> Result<Option<FileRecord>, RecordError<S::Error>> {
         match &known.record.stage {
             Stage::HandedOver { content } => return self.publish(known, content).await.map(Some),
-            Stage::Unacknowledged { content } => self.archive(known, content).await?,
-            Stage::Withdrawn { content } => self.storage.remove(content).await?,
+            Stage::Unacknowledged { content } | Stage::Withdrawn { content } => {
+                self.storage.archive(&known.record, content).await?
+            }
             Stage::Open { .. } | Stage::Published { .. } | Stage::Missing => return Err(RecordError::Contended),
         }
         Ok(None)
@@ -154,19 +155,6 @@ impl<T: Table, S: Storage> Protocol<'_, T, S> {
             None => Stage::Missing,
         };
         Ok(record)
-    }
-
-    async fn archive(&self, known: &Known, content: &VirtualPath) -> Result<(), RecordError<S::Error>> {
-        let folder = self.storage.archive_folder().await?;
-        let name = known.record.place.path.file_name().unwrap_or_default();
-        let path = with_id(&folder, name, &known.id).map_err(RecordError::InvalidName)?;
-
-        match self.move_content(content, &path, known.record.progress.size).await? {
-            Renamed::Done => self.storage.report_archived(&known.record, path),
-            Renamed::SourceMissing => {}
-            Renamed::TargetExists => return Err(RecordError::NameTaken),
-        }
-        Ok(())
     }
 
     /// Gives `content` of `size` bytes the name `path`, or completes an earlier attempt to do so.

@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 use crate::{
     AttributeChange, Attributes, BufferPool, CleanupStats, Entry, File, FileId, FolderDigest, FsStats, Location,
-    MountedPath, NewUpload, OpenOptions, ProbeTarget, Request, Resumable, StorageError, TransferBackend, UploadState,
-    WritableFile,
+    MountedPath, NewUpload, OpenOptions, ProbeTarget, Request, Resumable, Room, StorageError, TransferBackend,
+    UploadState, WritableFile,
 };
 
 /// What a node provides to its backends. Clones are cheap.
@@ -104,6 +104,9 @@ pub type PropertyUpdate = Box<dyn FnOnce(&[u8]) -> Bytes + Send>;
 /// Before a call, the VFS has authorized the requested path as far as that is possible without a lookup, and has
 /// rejected reserved names and changes to mount points. Each method documents the remaining checks. A backend with
 /// symbolic links also repeats every check for the resolved path.
+///
+/// A backend of our own storages offers all content that it deletes or overwrites to the caller's
+/// [`Archiver`](crate::Archiver) first.
 ///
 /// The VFS polls the future of a change to completion even if its client disconnects. Other futures may be dropped at
 /// any time. No method blocks the caller's thread.
@@ -203,6 +206,11 @@ pub trait Backend: TransferBackend {
     /// Returns statistics of the file system that contains the path.
     async fn space(&self, _request: &Request) -> Result<FsStats, StorageError> {
         Err(StorageError::unsupported("querying the free space"))
+    }
+
+    /// Returns how far the storage is from refusing uploads, if it can run out of space and says so.
+    async fn room(&self, _request: &Request) -> Option<Room> {
+        None
     }
 
     /// Returns the caller's path with symbolic links resolved. The path need not exist. Authorizes nothing.

@@ -3,6 +3,7 @@
 //! Every type of storage implements [`Backend`], which is cut at whole operations. A backend knows no account and
 //! records no event. It asks the [`Policy`] of each [`Request`] for permission and reports to a [`Monitor`].
 
+mod archiver;
 mod backend;
 mod buffers;
 mod digest;
@@ -28,6 +29,7 @@ mod transfer;
 mod trusted;
 mod types;
 
+pub use archiver::{Archiver, Loss, Room};
 pub use backend::{
     Backend, Capabilities, Environment, Folder, LockedUpload, Monitor, NameLock, NewName, Observation, PropertyUpdate,
 };

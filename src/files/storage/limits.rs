@@ -62,6 +62,8 @@ pub const MAX_HOLE_BYTES: u64 = 1 << 30;
 pub const FILL_BYTES: u64 = 240 * 1024;
 /// Bytes that an upload writes between checks of the free space.
 pub const SPACE_CHECK_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
+/// The archive gives way once a file system has less than this above its reserve.
+pub(crate) const MAX_SPACE_MARGIN_BYTES: u64 = 64 << 20;
 /// Maximum number of attempts at an operation on a staged file or folder that races with another node.
 pub const MAX_ATTEMPTS: usize = 4;
 /// Maximum number of attempts to acquire the cross-node lock for conditionally replacing a file.

@@ -1,6 +1,7 @@
 //! Names and relative paths on a storage.
 
 use argosy_model::catalog::ObjectId;
+use argosy_model::catalog::archive::ARCHIVE_FOLDER;
 use argosy_model::catalog::tables::removals::REMOVED_FOLDER;
 use argosy_model::path::fold_case;
 use argosy_util::crypto::random;
@@ -13,10 +14,6 @@ pub const STAGING_FOLDER: &[u8] = b".argosy-staging";
 
 /// The folder at the storage root in which transfers keep the only copies of files. Clients cannot list or access it.
 pub const UNDELIVERED_FOLDER: &str = ".argosy-undelivered";
-
-/// The folder for the default archive of transfers, at the root of a storage or in a folder of a tenant. Clients cannot
-/// list or access it.
-pub const ARCHIVE_FOLDER: &str = ".argosy-archive";
 
 /// The folder at the root of an encrypted storage that has an empty file, a *key marker*, with the name of each of its
 /// keys. Clients cannot list or access it. It is outside the staging folder, whose objects may expire.

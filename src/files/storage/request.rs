@@ -6,7 +6,7 @@ use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::path::VirtualPath;
 
 use crate::names::join;
-use crate::{AttributeChange, Attributes, FileType, NewName, NewUpload, OpenOptions, StorageError};
+use crate::{Archiver, AttributeChange, Attributes, FileType, NewName, NewUpload, OpenOptions, StorageError};
 
 /// A caller's path mapped to a folder of a storage. Nothing may escape that folder.
 #[derive(Clone)]
@@ -81,6 +81,8 @@ pub struct Caller {
     pub client: Option<ClientId>,
     /// Decides what the caller may do.
     pub policy: Arc<dyn Policy>,
+    /// Decides where the content is kept that the caller deletes or replaces. With `None`, it is destroyed.
+    pub archiver: Option<Arc<dyn Archiver>>,
 }
 
 /// One call to a backend.

@@ -17,6 +17,7 @@ use argosy_storage::{Backend, Caller, ClientId, Location, MountedPath, Policy, R
 use argosy_util::error::Message;
 use parking_lot::Mutex;
 
+use super::archive::client::{Archiving, Target};
 use super::upload::allowance::Allowance;
 use super::upload::owner::UploadStart;
 use super::upload::partial::PartialView;
@@ -40,6 +41,9 @@ pub(super) struct OpContext {
     /// Whether the client never comes back to a file that has arrived.
     pub(super) hands_over_at_once: bool,
     pub(super) partial_view: PartialView,
+    pub(super) archiving: Archiving,
+    /// The file that the operation may destroy.
+    pub(super) target: Arc<Mutex<Target>>,
     /// The file that the events are about.
     pub(super) tracking: Option<Tracking>,
     /// Protocol name recorded in events, together with `peer`.
@@ -153,6 +157,8 @@ impl OpContext {
             closing_tracking: None,
             hands_over_at_once: false,
             partial_view: PartialView::Hidden,
+            archiving: Archiving::Normal,
+            target: Arc::default(),
             tracking: None,
             protocol,
             peer,
@@ -188,11 +194,18 @@ impl OpContext {
             owner: self.staging_area(&mounted),
             client: self.client_id(),
             policy: context.clone(),
+            archiver: Some(context.clone()),
         };
 
         let stored = self.inner.backend(&mounted.storage);
         let backend = self.inner.with_records(stored, &mounted, Some(context));
         (backend, Request { mounted, caller })
+    }
+
+    /// Lets the archive give way to `bytes` that the client is about to write at `mounted`.
+    pub(super) async fn make_room(&self, mounted: &MountedPath, bytes: u64) {
+        let account = || self.session.object_id(&(self.inner.view)());
+        self.inner.make_room(&mounted.storage, bytes, account).await;
     }
 
     /// Sets whether this context and its clones cache `Access`. A long-lived handle does not, because that would keep an

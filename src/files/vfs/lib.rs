@@ -11,11 +11,13 @@
 //! - An upload to a folder that a transfer empties is stored under its ID, and has its name through a replicated record.
 //! - `write` is enough to finish, verify or withdraw an upload of the account's own, until it has been handed over.
 //! - An existing file that cannot be changed in place is edited in a copy, which a sync or the commit publishes.
+//! - What is deleted or replaced on our own storages goes to the [archive].
 //! - The VFS makes no system calls. Each operation is one call to the [backend](argosy_storage::Backend) of a storage,
 //!   which asks back for the permissions that depend on what it finds.
 //! - The node's own jobs use a [`SystemCaller`] instead of a session, transfers an [`Endpoint`], and administrators
 //!   [`AdminFiles`].
 
+pub mod archive;
 mod commit_queue;
 mod context;
 mod edit;
@@ -44,6 +46,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use archive::client::Archiving;
+pub use archive::job::Keep;
 use argosy_events::{ArrivalRoute, FileVerb, Journal};
 use argosy_model::catalog::{AgeSource, ObjectId, Operation, View, ViewSource};
 use argosy_model::clock::Clock;
@@ -63,6 +67,7 @@ use context::{MountRelation, OpContext, check_new_name};
 pub use events::audit::failed_outcome;
 pub use events::tracking::PendingTransfers;
 pub use events::tracking::is_logged_copy;
+use events::tracking::stored_at;
 use file::{BackendFile, FileKind, OpenFileInner};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -108,6 +113,7 @@ pub struct Vfs {
     records_arrivals: bool,
     hands_over_at_once: bool,
     partial_view: PartialView,
+    archiving: Archiving,
 }
 
 /// What the VFS needs from the crates above it. A node provides everything; a test only what it uses.
@@ -165,6 +171,8 @@ struct Inner {
     tenant_scan_permits: argosy_session::permits::AccountPermits,
     /// Held while a quarantine is measured and added to.
     quarantine_lock: tokio::sync::Mutex<()>,
+    room: archive::room::Rooms,
+    downloads: archive::client::RecentDownloads,
 }
 
 impl Inner {
@@ -234,6 +242,8 @@ impl Vfs {
                 scan_permits: Default::default(),
                 tenant_scan_permits: Default::default(),
                 quarantine_lock: Default::default(),
+                room: Default::default(),
+                downloads: Default::default(),
             }),
             protocol: None,
             client: Some(0),
@@ -241,6 +251,7 @@ impl Vfs {
             records_arrivals: true,
             hands_over_at_once: false,
             partial_view: PartialView::Hidden,
+            archiving: Archiving::Normal,
         }
     }
 
@@ -278,6 +289,13 @@ impl Vfs {
         }
     }
 
+    fn with_archiving(&self, archiving: Archiving) -> Self {
+        Self {
+            archiving,
+            ..self.clone()
+        }
+    }
+
     fn context(&self, session: &Arc<Session>) -> OpContext {
         let origin = (
             self.protocol.unwrap_or(session.protocol()),
@@ -287,6 +305,7 @@ impl Vfs {
         context.records_arrivals = self.records_arrivals;
         context.hands_over_at_once = self.hands_over_at_once;
         context.partial_view = self.partial_view.clone();
+        context.archiving = self.archiving.clone();
         context
     }
 
@@ -469,7 +488,11 @@ impl Vfs {
             return Ok(OpenFile::new(file));
         }
 
+        context.make_room(&request.mounted, 0).await;
         let (mut file, mut kind) = FileKind::open(&*backend, &request, options).await?;
+        if file.open_result().existing_size.is_some() {
+            context.identify_target(stored_at(&file.open_result().location)).await;
+        }
         let context = context.about_opened(file.open_result()).await;
 
         let edits_in_place = backend.capabilities().edits_in_place;
@@ -557,6 +580,9 @@ impl Vfs {
         // Resizing a published file needs `Overwrite`, but resizing the client's own upload does not.
         let edits_in_place = context.inner.backend(&mounted.storage).capabilities().edits_in_place;
         let needs_copy = change.size.is_some() && (!edits_in_place || !context.scanners(&mounted)?.is_empty());
+        if change.size.is_some() {
+            context.identify_target(context.storage_location(path)).await;
+        }
         let mut in_place = context.clone();
         in_place.denies_overwrite = needs_copy;
         let (backend, request) = in_place.request(mounted);
@@ -621,7 +647,7 @@ impl Vfs {
         context
             .clone()
             .change(async move {
-                let context = context.about(&path).await;
+                let context = context.about_deletion(&path).await;
                 let result = match Self::remove_file(&context, &path, expected).await {
                     Err(VfsError::Denied(Operation::Delete)) if expected.is_none() => {
                         Self::withdraw(context.clone(), &path).boxed().await
@@ -631,7 +657,7 @@ impl Vfs {
                 let mut event = context.describe(FileVerb::Deleted, &path, None, result.as_ref().err());
                 event.details.size = result.as_ref().ok().copied().flatten();
                 context.emit(event);
-                result.map(|_| ())
+                result.map(|size| context.record_if_unread(&path, size))
             })
             .await
     }
@@ -778,6 +804,9 @@ impl Vfs {
                 .clone()
                 .change(async move {
                     let placed = context.find_placement(context.storage_location(&from)).await;
+                    if overwrite {
+                        context.identify_target(context.storage_location(&to)).await;
+                    }
 
                     let result = Self::rename_with_allowances(&mut context.clone(), &from, &to, overwrite).await;
                     context

@@ -138,6 +138,15 @@ impl Wording<'_> {
             Cause::Misconfigured => capitalize(&self.alert.detail.detail),
             Cause::Infected => format!("{files} from {party} {} malware", verb("contains", "contain")),
             Cause::Refused => format!("We refused {files} from {party}"),
+            Cause::Unread => format!(
+                "{} deleted {files} without downloading {}",
+                self.actor(),
+                verb("it", "them")
+            ),
+            Cause::Evicted => format!(
+                "{} ran out of space, so its archive gave up files early",
+                capitalize(subject)
+            ),
             Cause::Unmatched => format!("No transfer takes {of_party}"),
             Cause::Incomplete => format!(
                 "{of_party} {} for a marker, a batch or a program",
@@ -195,9 +204,11 @@ impl Wording<'_> {
             Cause::Failed | Cause::NotRemoved if self.alert.state() == AlertState::Waiting => "Argosy tries again",
             Cause::Failed => "After the last attempt, nothing is sent until you retry",
             Cause::NotRemoved => "Do not send it again; a retry repeats only what follows the delivery",
+            Cause::Unread => "The partner does not have the file until you put it back from the archive",
+            Cause::Evicted => "Uploads continue; add space or shorten `archive_period`, or more files will go early",
             Cause::Late => "This ends when the files arrive",
             Cause::Misconfigured => "This ends when the configuration is corrected",
-            Cause::Infected => "Nothing was stored; tell the sender",
+            Cause::Infected => "Nothing was delivered; tell the sender",
             Cause::Refused | Cause::Interrupted => "This ends when the sender uploads again",
             Cause::Unmatched if self.alert.subject.kind == Kind::Partner => {
                 "Nothing moves until a transfer has this folder as its source, or the file is moved"
@@ -241,7 +252,8 @@ impl Wording<'_> {
                 let name = &self.alert.subject.name;
                 vec![self.remedy(RemedyAction::Run, "Run", format!("transfer run {name}"))]
             }
-            Cause::Late | Cause::Infected | Cause::Interrupted | Cause::Unknown => Vec::new(),
+            Cause::Unread => vec![self.restore()],
+            Cause::Late | Cause::Infected | Cause::Interrupted | Cause::Evicted | Cause::Unknown => Vec::new(),
         };
 
         remedies.push(self.remedy(RemedyAction::Dismiss, "Dismiss", format!("alert dismiss {}", self.id)));
@@ -308,6 +320,11 @@ impl Wording<'_> {
     fn delete(&self) -> Remedy {
         let arguments = format!("file delete {}", self.file_argument());
         self.remedy(RemedyAction::Delete, "Delete the file", arguments)
+    }
+
+    fn restore(&self) -> Remedy {
+        let arguments = format!("file restore {} --reason unread", self.file_argument());
+        self.remedy(RemedyAction::Restore, "Put the file back", arguments)
     }
 
     /// Returns the file as one word of a shell. A sender chooses its name.

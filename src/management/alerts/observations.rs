@@ -78,9 +78,13 @@ impl Observations {
             Cause::Unknown => true,
             Cause::Late | Cause::Paused | Cause::Manual => self.indexed.is_none(),
             Cause::Misconfigured => self.configuration.as_ref().is_none_or(|all| all.is_unobserved(alert)),
-            Cause::Infected | Cause::Refused | Cause::Interrupted | Cause::LoginFailed | Cause::Uncollected => {
-                self.uploads.is_none()
-            }
+            Cause::Infected
+            | Cause::Refused
+            | Cause::Interrupted
+            | Cause::LoginFailed
+            | Cause::Uncollected
+            | Cause::Unread
+            | Cause::Evicted => self.uploads.is_none(),
             _ if is_of_client => self.uploads.is_none(),
             Cause::Failed => self.indexed.is_none() || self.runs.is_unobserved(view, alert, now),
             Cause::TemporaryName => self.uploads.is_none() || self.runs.is_unobserved(view, alert, now),

@@ -34,6 +34,11 @@ impl ConfirmArgs {
         prompt(question)
     }
 
+    /// Like [`confirm`](Self::confirm), and shows `preview` above the question.
+    pub fn confirm_after(&self, preview: &str, question: &str) -> Result<(), CliError> {
+        self.confirm(&format!("{}\n{question}", preview.trim_end()))
+    }
+
     /// Like [`confirm`](Self::confirm), for a step that cannot be undone: the user must type `name`.
     pub fn confirm_by_name(&self, warning: &str, name: &str) -> Result<(), CliError> {
         if !self.prompts() {

@@ -11,7 +11,7 @@ fn run_script(script: &str, arguments: &[&str]) {
     let _guard = exclusive_guard();
     let path = repository_root().join("tests/storage/sites").join(script);
 
-    let mut command = process::command("/usr/bin/python3");
+    let mut command = process::command("python3");
     command.arg("-B").arg(path).args(arguments);
     command.env("ARGOSY", env!("CARGO_BIN_EXE_argosy"));
     command.env("TEST_TOOLS", target_dir().join("test-tools"));

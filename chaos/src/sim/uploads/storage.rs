@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_claims::{Attempt, Change, ClaimError, Fate, KeyClaim, Permit};
-use argosy_model::catalog::tables::file_records::{FileRecord, StoredVersion};
+use argosy_model::catalog::tables::file_records::{FileRecord, Stage, StoredVersion};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_records::{Protocol, Renamed, Storage, StoredFile};
 
 use super::process::{Failure, Process};
-use super::store::{Store, in_inbox};
+use super::store::Store;
 use super::{Occurrence, StoreKind};
 
 /// How long content is without a record before it is archived.
@@ -288,12 +288,11 @@ impl Storage for Process {
         Ok(is_copy)
     }
 
-    async fn archive_folder(&self) -> Result<VirtualPath, Failure> {
-        Ok(in_inbox("archive"))
-    }
-
-    fn report_archived(&self, _: &FileRecord, _: VirtualPath) {
-        self.simulation.count(Occurrence::ArchivedStray);
+    async fn archive(&self, record: &FileRecord, content: &VirtualPath) -> Result<(), Failure> {
+        if matches!(record.stage, Stage::Unacknowledged { .. }) {
+            self.simulation.count(Occurrence::ArchivedStray);
+        }
+        self.remove(content).await
     }
 
     fn report_step(&self, _: &FileRecord) {}

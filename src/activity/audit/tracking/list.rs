@@ -19,6 +19,7 @@ use super::state::FileRow;
 use crate::search::terms::{Terms, join_conditions};
 use crate::search::{COUNTER_BITS, keys_at, limits};
 use crate::{AuditIndex, IndexError, SearchError};
+use argosy_events::tracking::Direction;
 
 /// Number of copies and deliveries at which a page is full.
 const MAX_PAGE_DETAILS: usize = 10_000;
@@ -109,11 +110,20 @@ impl FileSearch {
     }
 
     fn accepts_partners(&self, row: &FileRow, viewer: &Viewer) -> bool {
-        let Some(wanted) = self.partner() else { return true };
-        let partners = row.partners_for(viewer);
-        partners
-            .iter()
-            .any(|partner| wanted.matches(partner.id, partner.name.as_str()))
+        let wanted = self.partner();
+        let direction = self.filter.direction;
+        if wanted.is_none() && direction.is_none() {
+            return true;
+        }
+
+        let sender = row.sending_partner().map(|partner| partner.id);
+        row.partners_for(viewer).iter().any(|partner| {
+            let is_sender = Some(partner.id) == sender;
+            wanted
+                .as_ref()
+                .is_none_or(|wanted| wanted.matches(partner.id, partner.name.as_str()))
+                && direction.is_none_or(|direction| is_sender == (direction == Direction::Inbound))
+        })
     }
 
     /// Returns the accepted values of each kind of keyword that has a condition.

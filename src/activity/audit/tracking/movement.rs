@@ -66,6 +66,7 @@ impl Effect {
         match event {
             _ if event.outcome() != Outcome::Success => None,
             Event::AdminFileDownloaded { .. } => None,
+            Event::AdminFileRestored { .. } => Some(Self::creation(file.target_location(), role, size)),
             Event::AdminFileUploaded { .. } => Some(Self::creation(Some(file.location()), role, size)),
             _ => Some(Self {
                 removed: Some(file.location()),
@@ -90,6 +91,10 @@ impl Effect {
                 Self::creation(file.target_location(), LocationRole::Delivered, file.size)
             }
             Event::TransferCompleted { action, .. } if *action != SourceAction::Kept => moved(),
+            // The archive has a copy of a file that stays on a remote server.
+            Event::TransferCompleted { .. } if file.target.is_some() => {
+                Self::creation(file.target_location(), LocationRole::Archived, file.size)
+            }
             Event::TransferFailed { .. } if file.target.is_some() => moved(),
             _ => return None,
         })

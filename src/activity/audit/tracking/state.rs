@@ -473,6 +473,10 @@ impl FileRow {
             sender: arrival.sender.clone(),
             sender_id: arrival.sender_id,
             tenants: entries.map(|entry| entry.tenant.clone()).collect(),
+            from_partner: self
+                .sending_partner()
+                .map(|partner| partner.name.clone())
+                .filter(|name| partners.contains(name)),
             partners: partners.into_iter().collect(),
             storage: arrival.storage.clone(),
             size: arrival.size,

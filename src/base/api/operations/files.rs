@@ -1,7 +1,7 @@
 //! Tracked files, their counts, and the files that are expected. Reading works without a quorum.
 
 use argosy_events::filter::{Filter, FilterError};
-pub use argosy_events::tracking::{Delivery, LocationRole, TrackedFile, TrackedFiles, TrackingState};
+pub use argosy_events::tracking::{Delivery, Direction, LocationRole, TrackedFile, TrackedFiles, TrackingState};
 use argosy_model::catalog::ObjectId;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -71,6 +71,8 @@ pub struct TrackingFilter {
     /// The name or ID of a partner from or to which the file goes.
     #[schemars(length(min = 1, max = 1024))]
     pub partner: Option<String>,
+    /// Whether it comes from a partner or goes to one. With `partner`, this concerns that one.
+    pub direction: Option<Direction>,
     /// A transfer that handles the file.
     #[schemars(length(min = 1, max = 1024))]
     pub transfer: Option<String>,
@@ -80,6 +82,30 @@ pub struct TrackingFilter {
     /// A part of the file's name, a glob for all of it, or its tracking ID.
     #[schemars(length(min = 1, max = 255))]
     pub name: Option<String>,
+}
+
+/// Returns `files` as CSV (RFC 4180), with a header.
+pub fn to_csv(files: &[TrackedFile]) -> String {
+    let mut text = "id,arrived,direction,partners,sender,name,size,sha256,state,delivered\r\n".to_owned();
+    for file in files {
+        let cells = [
+            file.id.clone(),
+            file.arrived_at.to_rfc3339(),
+            file.direction()
+                .map(|direction| direction.to_string())
+                .unwrap_or_default(),
+            Vec::from_iter(file.partners.iter().map(Name::as_str)).join(" "),
+            file.sender.clone().unwrap_or_default(),
+            file.name.clone(),
+            file.size.to_string(),
+            file.sha256.clone().unwrap_or_default(),
+            file.state.to_string(),
+            file.delivered_at().map(UnixMillis::to_rfc3339).unwrap_or_default(),
+        ];
+        text += &cells.map(|cell| argosy_events::csv::cell(&cell)).join(",");
+        text += "\r\n";
+    }
+    text
 }
 
 /// Selects what concerns one account or partner.

@@ -5,6 +5,7 @@ use crate::operation::Declaration;
 pub mod accounts;
 pub mod alerts;
 pub mod approval;
+pub mod archive;
 pub mod audit;
 pub mod changes;
 pub mod cluster;
@@ -36,6 +37,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         accounts::DECLARATIONS,
         alerts::DECLARATIONS,
         approval::DECLARATIONS,
+        archive::DECLARATIONS,
         audit::DECLARATIONS,
         changes::DECLARATIONS,
         cluster::DECLARATIONS,

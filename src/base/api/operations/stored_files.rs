@@ -22,7 +22,7 @@ operations! {
         Path name: Name, Query file: FileQuery, Body to: MoveTarget,
     } -> ChangedFile;
 
-    /// Delete a file in a storage.
+    /// Delete a file in a storage. It goes to the archive.
     DeleteFile: POST "/api/v1/stored-files/{name}/delete", Operator + Tenants {
         Path name: Name, Query file: FileQuery,
     } -> ChangedFile;

@@ -413,6 +413,7 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     rules::folders::check(view, &next, &touched)?;
     rules::encryption::check(view, &next, &touched, &command.transaction)?;
     rules::as2::check(&next, &touched)?;
+    rules::holds::check(view, &next, command, &touched)?;
 
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;
@@ -446,12 +447,14 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, auth
         }
     }
 
+    let restored = removals::restored_ids(next, &command.transaction);
     for (name, spec, encoded) in interlaced(command.puts()) {
         let kind = spec.kind();
         let key = ObjectKey::new(kind, name);
         let object = Object {
             id: next
                 .id_of(&key)
+                .or_else(|| restored.get(&key).copied())
                 .unwrap_or_else(|| ObjectId::new(&key, revision, command.at)),
             name: name.clone(),
             spec: spec.clone(),

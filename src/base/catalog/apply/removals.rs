@@ -3,7 +3,7 @@
 //! Until a job has done that, no object may start to use its names or folders. So a successor never sees the old files, and
 //! the job never takes those of a successor.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_model::catalog::folders::deletion::Deletion;
 use argosy_model::catalog::folders::{FolderUse, Place, Relation, Role};
@@ -16,6 +16,9 @@ use argosy_model::path::VirtualPath;
 use argosy_state_machine::Change;
 
 use super::Touched;
+use argosy_model::catalog::tables::LastUse;
+use argosy_model::catalog::tables::removals::Identity;
+use argosy_model::catalog::{JobId, ObjectId, Transaction};
 
 /// Follows the change from `before` to `next`, and returns the changed rows.
 pub(super) fn follow(
@@ -35,6 +38,8 @@ pub(super) fn follow(
         follow_request(before, next, command, *request, &mut changes)?;
     }
 
+    forget_succeeded(before, next, touched, &mut changes);
+
     let deletion = Deletion { before, after: next };
     let owners = touched.keys().filter(|key| deletion.has_own_files(key));
     let removals = Vec::from_iter(owners.filter_map(|owner| new_removal(deletion, owner, revision, command)));
@@ -43,7 +48,7 @@ pub(super) fn follow(
         changes.push(next.operational.removals.save(removal));
     }
 
-    check_successors(before, next, revision, touched)?;
+    check_successors(before, next, touched)?;
     Ok(changes)
 }
 
@@ -69,7 +74,11 @@ fn new_removal(deletion: Deletion<'_>, owner: &ObjectKey, revision: u64, command
         archives: deletion.archives(owner),
         accounts: Vec::new(),
         past_use: Vec::new(),
+        identities: Vec::new(),
     };
+    if command.transaction.keeps_identities && owner.kind == Kind::Partner && !deletes_files {
+        removal.identities = identities(deletion, owner);
+    }
 
     for key in BTreeSet::from_iter(deletion.members(owner).into_iter().chain([owner.clone()])) {
         let past = before.operational.past_use.get(&key).cloned();
@@ -95,6 +104,64 @@ fn new_removal(deletion: Deletion<'_>, owner: &ObjectKey, revision: u64, command
     }
 
     (!removal.is_empty()).then_some(removal)
+}
+
+fn identities(deletion: Deletion<'_>, partner: &ObjectKey) -> Vec<Identity> {
+    let view = deletion.before;
+    let identity = |key: ObjectKey| {
+        let last_used = view.last_used.get(&key.name).map(|day| day.0);
+        Some(Identity {
+            id: view.id_of(&key)?,
+            last_used: if key.kind == Kind::Account { last_used } else { None },
+            key,
+        })
+    };
+
+    let mut keys = deletion.members(partner);
+    keys.retain(|key| matches!(key.kind, Kind::Account | Kind::Transfer));
+    keys.into_iter().chain([partner.clone()]).filter_map(identity).collect()
+}
+
+/// Returns the IDs of the objects that `transaction` brings back.
+pub(super) fn restored_ids(view: &View, transaction: &Transaction) -> BTreeMap<ObjectKey, ObjectId> {
+    let removals = transaction.file_requests.iter().filter_map(|request| match request {
+        FileRequest::Restore(id) => view.operational.removals.of(*id),
+        FileRequest::Delete(_) | FileRequest::Purge(_) => None,
+    });
+    let identities = removals.flat_map(|removal| &removal.identities);
+    identities.map(|identity| (identity.key.clone(), identity.id)).collect()
+}
+
+/// Gives an object that exists again what it had.
+fn resume(next: &mut View, identity: &Identity, changes: &mut Vec<Change>) {
+    if next.id_of(&identity.key) != Some(identity.id) {
+        return;
+    }
+    if let Some(day) = identity.last_used {
+        changes.push(next.last_used.put(identity.key.name.clone(), LastUse(day)));
+    }
+
+    let job = JobId::of_object(&identity.key);
+    if let Some(mut lease) = next.operational.leases.get(&job).cloned() {
+        lease.is_retired = false;
+        changes.push(next.operational.leases.put(job, lease));
+    }
+}
+
+/// Gives up the identities whose names new objects have taken. A new transfer starts only once the old records are gone.
+fn forget_succeeded(before: &View, next: &mut View, touched: &Touched, changes: &mut Vec<Change>) {
+    let is_new = |key: &ObjectKey| touched.get(key).is_some_and(Option::is_some) && before.id_of(key).is_none();
+    if !touched.keys().any(is_new) {
+        return;
+    }
+
+    for removal in next.operational.removals.clone().values() {
+        if removal.identities.iter().any(|identity| is_new(&identity.key)) {
+            let mut rest = Removal::clone(removal);
+            rest.identities.retain(|identity| !is_new(&identity.key));
+            changes.push(next.operational.removals.save(rest));
+        }
+    }
 }
 
 /// Checks that the actor may start the new `removals`, that there is room for them, and that no job is changing their folders.
@@ -206,6 +273,10 @@ fn follow_request(
         }
     }
 
+    for identity in std::mem::take(&mut removal.identities) {
+        resume(next, &identity, changes);
+    }
+
     removal.state = state;
     removal.shared.clear();
     changes.push(next.operational.removals.save(removal));
@@ -213,7 +284,7 @@ fn follow_request(
 }
 
 /// Rejects an object that would take a name or a folder under which a deleted partner or account still has files.
-fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched) -> Result<(), Violation> {
+fn check_successors(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
     // The owner of files that are being restored exists again, so its folders can be used like those of any other.
     let is_guarded = |removal: &Removal| match removal.state {
         RemovalState::Moving | RemovalState::Deleting => true,
@@ -235,13 +306,13 @@ fn check_successors(before: &View, next: &View, revision: u64, touched: &Touched
     let mut successors = Vec::new();
     for key in namesakes.iter().filter(|key| !touched.contains_key(*key)) {
         if let Some(account) = next.object(key) {
-            successors.extend(Successor::new(before, next, revision, key, &account));
+            successors.extend(Successor::new(before, next, key, &account));
         }
     }
     for (key, put) in touched {
         successors.extend(
             put.as_ref()
-                .and_then(|put| Successor::new(before, next, revision, key, &put.object)),
+                .and_then(|put| Successor::new(before, next, key, &put.object)),
         );
     }
     if successors.is_empty() {
@@ -283,7 +354,7 @@ struct Successor<'a> {
 }
 
 impl<'a> Successor<'a> {
-    fn new(before: &View, next: &View, revision: u64, key: &'a ObjectKey, object: &Object<Spec>) -> Option<Self> {
+    fn new(before: &View, next: &View, key: &'a ObjectKey, object: &Object<Spec>) -> Option<Self> {
         let folders = |view: &View, spec: &Spec| {
             let mut folders = spec.folders();
             match spec {
@@ -317,7 +388,7 @@ impl<'a> Successor<'a> {
 
         let successor = Self {
             key,
-            is_new: object.id.first_revision() == revision,
+            is_new: before.id_of(key) != Some(object.id),
             is_of_partner: partner.is_some() || key.kind == Kind::Partner,
             added: added
                 .map(|used| (next.place(&used.folder), used.is_recursive))

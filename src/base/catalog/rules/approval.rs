@@ -28,6 +28,7 @@ pub fn is_required(before: &View, next: &View, command: &Command) -> bool {
         // These only modify what `keys` covers.
         replay: _,
         keep_credentials: _,
+        keeps_identities: _,
         // These are not changes that an administrator makes.
         expected: _,
         basis: _,

@@ -11,6 +11,7 @@ use argosy_model::path::VirtualPath;
 use argosy_util::error::explained;
 
 use super::crossing;
+use argosy_model::catalog::archive::ARCHIVE_FOLDER;
 
 /// What an administrator wants to do with a file.
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +24,13 @@ pub enum FileAccess<'a> {
     Upload,
     /// Delete it.
     Delete,
+    /// Put a file from the archive at this place.
+    Restore {
+        /// Whether it only returns to where it was, for the same owner and without being delivered.
+        is_undo: bool,
+        /// The partner or account to which it belongs.
+        owners: &'a [ObjectId],
+    },
     /// Give it another name, another folder or both.
     Move {
         /// Its new location.
@@ -95,6 +103,19 @@ pub fn check(
             return check_destination(view, file);
         }
         FileAccess::Delete => return check_approval(),
+        FileAccess::Restore { is_undo: true, .. } => return Ok(()),
+        FileAccess::Restore { owners, .. } => {
+            check(view, actor, rights, file, FileAccess::Upload)?;
+
+            let owners = view.partners.values().filter(|partner| owners.contains(&partner.id));
+            let owners = BTreeSet::from_iter(owners.map(|partner| partner.name.clone()));
+            let root = StoragePath::new(
+                &file.storage,
+                &VirtualPath::root().join(ARCHIVE_FOLDER.as_bytes()).unwrap_or_default(),
+            );
+            let may_move = crossing::may_move(view, owners, root, folder_of(file));
+            return may_move.then_some(()).ok_or(FileRefusal::OtherPartner);
+        }
         FileAccess::Move { to, owners } => (to, owners),
     };
 

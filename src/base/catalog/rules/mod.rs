@@ -12,6 +12,7 @@ pub(super) mod crossing;
 pub(super) mod encryption;
 pub mod files;
 pub(super) mod folders;
+pub(super) mod holds;
 pub(super) mod integrity;
 pub(super) mod partners;
 mod proposal;

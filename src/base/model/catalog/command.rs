@@ -89,6 +89,10 @@ pub struct Transaction {
     /// What happens to the files of deleted partners.
     #[serde(skip_serializing_if = "Vec::is_empty", alias = "partner_files")]
     pub file_requests: Vec<FileRequest>,
+    /// Whether a partner that is deleted keeps its identity and the records of its transfers for an undo. It needs feature
+    /// level 2.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_identities: bool,
     /// What a file says about objects, which need not change. A record needs the right to write its object.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub applied: Vec<(ObjectKey, SourceRecord)>,

@@ -6,6 +6,7 @@ pub mod account_store;
 pub mod actions;
 mod actor_rights;
 mod admin_session;
+pub mod archive;
 mod as2;
 mod basis;
 mod budget;

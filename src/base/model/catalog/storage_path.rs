@@ -15,6 +15,15 @@ pub struct StoragePath {
 }
 
 impl StoragePath {
+    /// Parses `STORAGE:/PATH`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (storage, path) = text.split_once(":/")?;
+        Some(Self {
+            storage: Name::parse(storage).ok()?,
+            path: VirtualPath::parse(path.as_bytes()).ok()?,
+        })
+    }
+
     /// Returns `path` in `storage`.
     pub fn new(storage: &Name, path: &VirtualPath) -> Self {
         Self {

@@ -77,6 +77,8 @@ struct Scheduler {
     jobs: ConfiguredJobs,
     /// The jobs that the next round must look at. The others are known to need no change.
     pending: BTreeSet<JobId>,
+    /// The jobs of deleted partners, whose state is kept for an undo.
+    kept: BTreeSet<JobId>,
     last_poll: Poll,
     last_response: BTreeMap<NodeId, Instant>,
     available_since: BTreeMap<NodeId, UnixMillis>,
@@ -91,6 +93,7 @@ impl Scheduler {
         Self {
             jobs: ConfiguredJobs::new(context),
             pending: BTreeSet::new(),
+            kept: BTreeSet::new(),
             last_poll: Poll::default(),
             last_response: BTreeMap::new(),
             available_since: BTreeMap::new(),
@@ -107,6 +110,10 @@ impl Scheduler {
 
         let changes = self.jobs.update(&view);
         self.pending.extend(changes.jobs);
+        if !self.kept.is_empty() {
+            let kept = state.removals.kept_jobs();
+            self.pending.extend(self.kept.extract_if(.., |job| !kept.contains(job)));
+        }
         if self.jobs.ids().next().is_none() && state.leases.is_empty() {
             self.last_response.clear();
             self.available_since.clear();
@@ -137,6 +144,11 @@ impl Scheduler {
         // A job of an unknown kind belongs to a newer release.
         obsolete
             .retain(|job| state.leases.contains_key(job) && context.kinds.iter().any(|kind| kind.kind() == job.kind()));
+
+        if !obsolete.is_empty() {
+            let kept = state.removals.kept_jobs();
+            self.kept.extend(obsolete.extract_if(.., |job| kept.contains(job)));
+        }
 
         let mut assignments = plan(&wanted, state, &self.last_poll.nodes, &self.obstacles, &overdue);
         if assignments.is_empty() {

@@ -241,6 +241,7 @@ impl Fixture {
             folder: VirtualPath::root(),
         };
         let caller = Caller {
+            archiver: None,
             owner: "owner".into(),
             client: Some(ClientId(1, 1)),
             policy: self.rules.clone(),

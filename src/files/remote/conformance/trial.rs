@@ -169,6 +169,7 @@ impl Trial<'_> {
 
     fn request(&self, path: VirtualPath) -> Request {
         let caller = Caller {
+            archiver: None,
             owner: self.name().into(),
             client: Some(ClientId(self.sandbox.index as u128, self.number)),
             policy: self.policy.clone(),

@@ -111,6 +111,7 @@ pub(super) fn marker_request(storage: &Arc<Object<Storage>>, id: KeyId) -> Resul
         folder: VirtualPath::root(),
     };
     let caller = Caller {
+        archiver: None,
         owner: "/system".into(),
         client: None,
         policy: Arc::new(TrustedPolicy {

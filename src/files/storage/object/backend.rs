@@ -306,8 +306,9 @@ impl Backend for ObjectBackend {
             None => return Err(StorageError::NotFound),
         };
         client.keep_parent(&object.key).await?;
-        client.delete_current(&object).await?;
-        Ok(Some(object.size))
+        let location = request.mounted.clone().into();
+        let deleted = client.keep_and_delete(&request.caller, &location, object);
+        deleted.boxed().await.map(Some)
     }
 
     async fn remove_upload(&self, request: &Request) -> Result<(), StorageError> {
@@ -353,6 +354,9 @@ impl Backend for ObjectBackend {
                 }
                 // A target may have appeared since the lookup.
                 let may_replace = overwrite && caller.authorize(Operation::Overwrite, &renamed.location).is_ok();
+                if may_replace && renamed.replaced_size.is_some() {
+                    client.keep_current(caller, to).boxed().await?;
+                }
                 client.rename_file(&object, &to_key, may_replace, claims?).await?;
                 uploads.remove_interrupted(caller, &to_key, KeyChange::Renamed).await;
             }
@@ -374,6 +378,10 @@ impl Backend for ObjectBackend {
 
     async fn check_conditions_available(&self) -> Result<(), StorageError> {
         Ok(self.client().await?.check_conditions_available().await?)
+    }
+
+    async fn room(&self, _request: &Request) -> Option<crate::Room> {
+        self.client().await.ok()?.room().await
     }
 
     fn probe(&self) -> Arc<dyn ProbeTarget> {

@@ -3,6 +3,7 @@
 //! A file is the object whose key is its path. A folder exists if any key starts with its path and a slash; an empty
 //! one has a *marker*, which is an empty object with just that key.
 
+mod archive;
 mod backend;
 mod budget;
 mod cache;

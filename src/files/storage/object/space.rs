@@ -72,6 +72,11 @@ impl FreeSpace {
         self.report_within(MAX_REPORT_AGE).map(|report| report.least_free)
     }
 
+    /// Returns the bytes for which enough servers have room, and the reserve.
+    pub async fn free_and_reserve(&self) -> Option<(u64, u64)> {
+        Some((self.report().await.ok()?.free, self.reserve))
+    }
+
     /// Fails if the reserve is not free, and keeps the report new enough that no write has to ask for one.
     pub async fn probe(&self) -> Result<(), SpaceError> {
         let report = self.refresh(PROBE_REFRESH_AFTER).await?;

@@ -79,6 +79,7 @@ impl Node {
     pub fn at(&self, path: impl AsRef<[u8]>) -> Request {
         let path = VirtualPath::resolve(&VirtualPath::root(), path.as_ref()).unwrap();
         let caller = Caller {
+            archiver: None,
             owner: "owner".into(),
             client: self.client,
             policy: self.rules.clone(),

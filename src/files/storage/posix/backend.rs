@@ -10,6 +10,7 @@ use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use super::PosixSettings;
 use super::resolve::OpContext;
 use super::resumable::{self, UploadLocation};
 use super::staged::{clean, replace_lock};
@@ -206,6 +207,16 @@ impl Backend for PosixBackend {
 
     fn is_impaired(&self) -> bool {
         self.posix.is_misconfigured(&self.storage) || self.posix.pool(&self.storage).is_hung(Instant::now())
+    }
+
+    async fn room(&self, request: &Request) -> Option<crate::Room> {
+        let space = self.space(request).await.ok().filter(|space| space.blocks > 0)?;
+        Some(crate::Room {
+            free: space.bavail.saturating_mul(space.frsize),
+            reserve: self.storage.settings().reserve.0,
+            margin: crate::limits::MAX_SPACE_MARGIN_BYTES.min(space.blocks.saturating_mul(space.frsize) / 8),
+            delay: std::time::Duration::ZERO,
+        })
     }
 
     async fn space(&self, request: &Request) -> Result<FsStats, StorageError> {

@@ -12,6 +12,7 @@ use argosy_util::error::Explain;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
+use super::archive::{KeptOnce, is_removed};
 use super::path_ops::set_attributes_in_place;
 use super::pool::Pool;
 use super::resolve::OpContext;
@@ -47,6 +48,7 @@ pub(super) struct IoState {
     written: AtomicU64,
     /// Whether the file was resized in place.
     resized: AtomicBool,
+    original_kept: KeptOnce,
     /// Value of `written` at the last free-space check.
     space_checked_at: AtomicU64,
     /// Whether the file was committed or released.
@@ -280,6 +282,9 @@ impl PosixFile {
             None => {}
         }
         self.write_with(chunk.len() as u64, || {
+            if !self.append {
+                self.keep_original(offset..offset + chunk.len() as u64)?;
+            }
             let appended = if self.append { self.staged.as_ref() } else { None };
             let _appending = appended.map(|staged| staged.appending.lock());
             // For an in-place append the kernel finds the end of the file, but it still rejects an out-of-range offset.
@@ -341,6 +346,16 @@ impl PosixFile {
                 Err(error)
             }
         }
+    }
+
+    /// Archives a published file before its bytes in `range` are destroyed. Does nothing to an upload.
+    fn keep_original(&self, range: Range<u64>) -> Result<(), StorageError> {
+        if self.upload().is_some() {
+            return Ok(());
+        }
+        let kept = self.staged.as_ref().and_then(|staged| staged.original_kept());
+        let kept = kept.unwrap_or(&self.io_state.original_kept);
+        kept.ensure(&self.context, &self.info.location, self.write_fd(), range)
     }
 
     fn prepare_gap(&self, offset: u64) -> Result<(), StorageError> {
@@ -459,8 +474,11 @@ impl PosixFile {
             Some(_) => Err(not_writable()),
             None => {
                 caller.authorize_attributes(location, change)?;
-                if change.size.is_some() {
+                if let Some(size) = change.size {
                     self.check_linked()?;
+                    if self.is_writable() {
+                        self.keep_original(size..u64::MAX)?;
+                    }
                 }
                 self.io_state.resized.fetch_or(change.size.is_some(), Ordering::Relaxed);
                 set_attributes_in_place(self.write_fd(), change, self.is_writable())
@@ -511,6 +529,7 @@ impl PosixFile {
         self.write_with(step, || {
             let faults = &self.context.posix.faults;
             faults.check(FaultPoint::Write)?;
+            self.keep_original(target_offset..target_offset.saturating_add(step))?;
             self.prepare_gap(target_offset)?;
             if faults.errno(FaultPoint::CopyRange).is_some() {
                 return Ok((target_offset..target_offset, None));
@@ -641,7 +660,7 @@ impl PosixFile {
 /// Returns the size of a file that has no name.
 fn unlinked_size(file: &OwnedFd) -> Option<u64> {
     let attributes = fstat(file).ok()?.attributes;
-    (attributes.links == 0).then_some(attributes.size)
+    is_removed(&attributes).then_some(attributes.size)
 }
 
 impl Drop for PosixFile {

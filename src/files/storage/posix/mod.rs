@@ -21,6 +21,7 @@
 //! `backend` and `handle` implement the interface. They call the operations (`open`, `file`, `path_ops` and so on),
 //! which use `staged`, which uses `resolve`, `pool` and the system calls in `sys`.
 
+mod archive;
 mod backend;
 mod case;
 mod fast_path;

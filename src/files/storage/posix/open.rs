@@ -204,10 +204,11 @@ impl<'a> Opener<'a> {
 
     /// Opens a file with the requested access mode after it has been looked up.
     fn reopen(&self, resolved: &ResolvedPath) -> Result<(OwnedFd, Metadata), StorageError> {
-        let mut flags = match (self.options.read, self.options.write) {
-            (true, true) => READ_FLAGS | OFlags::RDWR,
-            (false, true) => READ_FLAGS | OFlags::WRONLY,
-            _ => READ_FLAGS,
+        // The archive needs a copy of what a write destroys.
+        let mut flags = if self.options.write {
+            READ_FLAGS | OFlags::RDWR
+        } else {
+            READ_FLAGS
         };
         if self.options.append {
             flags |= OFlags::APPEND;

@@ -108,7 +108,7 @@ pub(super) fn set_attributes(
 
     context.caller.authorize_attributes(&resolved, change)?;
     let access = match (resolved.stat()?.metadata.attributes.file_type, change.size) {
-        (FileType::File, Some(_)) => OFlags::WRONLY,
+        (FileType::File, Some(_)) => OFlags::RDWR,
         (FileType::Folder, Some(_)) => return Err(StorageError::IsFolder),
         (FileType::File | FileType::Folder, None) => OFlags::RDONLY,
         (FileType::Link, _) if !follow => return set_link_attributes(&resolved, change),
@@ -142,6 +142,7 @@ pub(super) fn set_attributes(
         )
         .map_err(|errno| map_errno("opening the file to change its attributes", errno))?;
     if let Some(size) = change.size {
+        context.keep_edited(&resolved, &fd, size..u64::MAX)?;
         rustix::fs::ftruncate(&fd, size).map_err(|errno| map_errno("changing the size", errno))?;
     }
 
@@ -232,7 +233,7 @@ pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<Option
         return if removed { Ok(None) } else { Err(StorageError::NotFound) };
     };
     let Attributes { file_type, size, .. } = stat.metadata.attributes;
-    match rustix::fs::unlinkat(resolved.parent_fd()?, resolved.name(), AtFlags::empty()) {
+    match context.unlink(&resolved)? {
         // The file was only the name reservation, which was removed with the upload.
         Err(Errno::NOENT) if own.is_some() => Ok(None),
         // POSIX allows this in place of `EISDIR`.

@@ -18,6 +18,7 @@ use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
 use super::PosixSettings;
+use super::archive::Kept;
 use super::path_ops::{apply_own_rewrite, own_upload};
 use super::resolve::{OpContext, ResolvedPath};
 use super::staged::safe_unlink::remove_if;
@@ -156,8 +157,10 @@ fn remove_old(
     old: (u64, u64),
 ) -> Result<bool, StorageError> {
     let location = (from.parent_fd()?, from.rel.as_slice());
+    let kept = context.keep_replaced_at(from)?;
     let removed = remove_if(&context.posix, location, staging, |current| current.identity == old)?;
     if removed {
+        kept.confirm();
         context.sync_parent(from)?;
     }
     Ok(removed)
@@ -179,7 +182,11 @@ fn move_on_disk(
     let slash: &[u8] = if has_slash { b"/" } else { b"" };
     let name = [from.name(), slash].concat();
     let renamed = if may_replace {
-        rustix::fs::renameat(source, name.as_slice(), target, to.name())
+        // Where the file system ignores case, the target can be the source itself.
+        let identity = |resolved: &ResolvedPath| resolved.stat.as_ref().map(|stat| stat.metadata.identity);
+        let kept = (identity(from) != identity(to)).then(|| context.keep_replaced_at(to));
+        let kept = kept.transpose()?;
+        rustix::fs::renameat(source, name.as_slice(), target, to.name()).inspect(|()| kept.map_or((), Kept::confirm))
     } else {
         rename_no_replace((source, &name), (target, to.name()), &context.posix.faults)
     };

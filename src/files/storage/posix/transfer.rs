@@ -254,7 +254,8 @@ impl TransferBackend for PosixBackend {
             let source = (from.parent_fd()?, from.name());
             let target = (to.parent_fd()?, to.name());
             let renamed = if how.is_unused {
-                rustix::fs::renameat(source.0, source.1, target.0, target.1)
+                let kept = context.keep_replaced_at(&to)?;
+                rustix::fs::renameat(source.0, source.1, target.0, target.1).inspect(|()| kept.confirm())
             } else {
                 rename_no_replace(source, target, &context.posix.faults)
             };
@@ -274,7 +275,8 @@ impl TransferBackend for PosixBackend {
             if expected.is_some_and(|expected| expected != current) {
                 return Ok(false);
             }
-            rustix::fs::unlinkat(resolved.parent_fd()?, resolved.name(), AtFlags::empty())
+            context
+                .unlink(&resolved)?
                 .map_err(|errno| map_errno("removing the file", errno))?;
             context.sync_parent(&resolved).map(|()| true)
         })
@@ -348,7 +350,8 @@ impl TransferBackend for PosixBackend {
             let folder = open_folder(context, &mounted)?;
             let to = context.resolve(mounted, false)?.closed();
             let renamed = if replace {
-                rustix::fs::renameat(&folder, &name, to.parent_fd()?, to.name())
+                let kept = context.keep_replaced_at(&to)?;
+                rustix::fs::renameat(&folder, &name, to.parent_fd()?, to.name()).inspect(|()| kept.confirm())
             } else {
                 rename_once((&folder, name.as_bytes()), (to.parent_fd()?, to.name()))
             };

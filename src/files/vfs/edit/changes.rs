@@ -88,6 +88,12 @@ impl Changes {
         self.cut.is_some_and(|cut| cut < size)
     }
 
+    /// Returns whether they leave every byte of a published file of `base` bytes as it is.
+    pub fn only_extend(&self, base: u64) -> bool {
+        let first = self.piece(base, 0..base.max(1));
+        self.kept(base) == base && first.source == Source::Base && first.length >= base
+    }
+
     /// Returns the offset from which writes count, in a published file of `base` bytes.
     fn origin(&self, base: u64) -> u64 {
         match self.positioning {

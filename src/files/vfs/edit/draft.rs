@@ -67,6 +67,8 @@ pub(super) struct Draft {
     pub quota: EditQuota,
     /// The latest publication, if the file has been replaced and no commit has reported that.
     pub unreported: Option<Box<Published>>,
+    /// Whether the archive has the file as it was before this edit.
+    pub has_archived: bool,
 }
 
 /// Returns whether two sets of attributes describe the same version of a file.
@@ -108,6 +110,7 @@ impl Draft {
             deferred: AttributeChange::default(),
             quota: EditQuota::new(context, &opened.location),
             unreported: None,
+            has_archived: false,
         }
     }
 
@@ -185,9 +188,15 @@ impl Draft {
         location: &Location,
         options: &OpenOptions,
     ) -> Result<Arc<dyn WritableFile>, VfsError> {
+        let (backend, request) = self.transient_request(location);
+        backend.open_for_writing(&request, options).await
+    }
+
+    /// Returns the request for such an upload.
+    pub fn transient_request(&self, location: &Location) -> (Arc<dyn Backend>, Request) {
         let (backend, mut request) = self.own_request(location);
         Arc::make_mut(&mut request.mounted.storage).spec.keep_partial_uploads = false;
-        backend.open_for_writing(&request, options).await
+        (backend, request)
     }
 
     /// Returns the attributes of the file that is published at `location`, if there is one.

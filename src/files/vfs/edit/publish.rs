@@ -165,7 +165,12 @@ impl Draft {
             inspect: !self.context.scanners(&location.mounted)?.is_empty(),
             ..super::replacing()
         };
-        let copy = self.create_transient(location, &options).await?;
+
+        // The archive gets the file as it was before the first change that has destroyed something.
+        let is_archived = !self.has_archived && !self.changes.only_extend(self.base.size);
+        let (backend, mut request) = self.transient_request(location);
+        request.caller.archiver.take_if(|_| !is_archived);
+        let copy = backend.open_for_writing(&request, &options).await?;
 
         let mut written = self.write_result(&*copy).await;
         if self.newly_encrypted(location).is_some() {
@@ -184,7 +189,10 @@ impl Draft {
         let is_unchanged: Precondition =
             Box::new(move |current| current.is_some_and(|current| is_same_version(current, &base)));
         match self.commit_file(&*copy, is_unchanged).await {
-            Ok(published) => Ok(Attempt::Published(published)),
+            Ok(published) => {
+                self.has_archived |= is_archived;
+                Ok(Attempt::Published(published))
+            }
             Err(error @ (VfsError::Exists | VfsError::Busy(_))) => Ok(Attempt::Failed(error)),
             // Do not retry after any other error. The copy may have been published, and another attempt would repeat an
             // append.

@@ -47,6 +47,16 @@ impl Vfs {
     }
 }
 
+impl crate::Inner {
+    /// Returns the tracked file at `location`.
+    pub(crate) async fn find_placement(&self, location: &StoragePath) -> Option<Placement> {
+        match self.records.unpublished_at(location) {
+            Some(known) if known.record.tracking_id.is_some() => placement_of(&known.record),
+            _ => self.hooks.tracker.as_ref()?.find(location).await,
+        }
+    }
+}
+
 impl OpContext {
     /// Returns the identity of a new file from this session.
     pub(crate) fn new_tracking(&self) -> Option<Tracking> {
@@ -75,11 +85,7 @@ impl OpContext {
 
     /// Returns the tracked file at `location`.
     pub(crate) async fn find_placement(&self, location: Option<StoragePath>) -> Option<Placement> {
-        let location = location?;
-        match self.inner.records.unpublished_at(&location) {
-            Some(known) if known.record.tracking_id.is_some() => placement_of(&known.record),
-            _ => self.inner.hooks.tracker.as_ref()?.find(&location).await,
-        }
+        self.inner.find_placement(&location?).await
     }
 
     /// Returns the identity of `file`, which is at `location`, if it has a record.

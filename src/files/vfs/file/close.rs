@@ -148,6 +148,9 @@ impl OpenFileInner {
         };
         if let Err(error) = check.await {
             self.settle_in_place(self.file.state(), None);
+            if !matches!(error, VfsError::Infected { .. }) {
+                upload.keep_refused(self.writer()?, &error).boxed().await;
+            }
             return Err(self.refuse(error, self.keeps_partial()).await);
         }
 
@@ -347,6 +350,12 @@ impl OpenFileInner {
             .attributes
             .as_ref()
             .map(|attributes| attributes.size);
+
+        if let Some(file) = &self.file.open_result().attributes
+            && event.is_complete_download()
+        {
+            self.context.note_download(&closing.location, file);
+        }
         event
     }
 

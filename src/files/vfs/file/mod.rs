@@ -135,6 +135,8 @@ pub(super) struct IoState {
     /// Number of bytes that make the download complete. Defaults to the file size at open.
     pub(super) expected_bytes: OnceLock<u64>,
     written: AtomicU64,
+    /// Writes pass this lock in order, so that one that waits for room is not overtaken.
+    write_turn: tokio::sync::Mutex<()>,
     /// Offset of the end of the furthest write.
     written_end: AtomicU64,
     /// Kept only for [`FileKind::Created`].
@@ -277,10 +279,15 @@ impl OpenFileInner {
 
         let length = chunk.len() as u64;
         let retried = (self.context.is_retry() && !self.append).then(|| chunk.clone());
-        let turn = self.admit(Growth::Write { offset, length }).await?;
-        let mut write = self.writer()?.write_at(offset, chunk);
+        // Request the lock without a cooperative yield, which could change the order of writes.
+        let turn = tokio::task::unconstrained(self.io_state.write_turn.lock()).await;
+        self.admit(Growth::Write { offset, length }).await?;
+        self.context.make_room(self.mounted(), length).await;
+
         // The write takes its place in the backend's order before the next one is admitted.
-        let finished = turn.and_then(|_turn| write.as_mut().now_or_never());
+        let mut write = self.writer()?.write_at(offset, chunk);
+        let finished = write.as_mut().now_or_never();
+        drop(turn);
         match finished {
             Some(result) => result?,
             None => write.await?,
@@ -330,6 +337,8 @@ impl OpenFileInner {
             .writer()?
             .copy_from(&*source.file, source_offset, offset, length)
             .await?;
+        // How much a copy writes is known only afterwards. The room is for the next step.
+        self.context.make_room(self.mounted(), copied.unwrap_or(0)).await;
         Ok(copied.inspect(|copied| self.count_written(offset, *copied)))
     }
 

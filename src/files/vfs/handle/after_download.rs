@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use crate::context::{OpContext, is_mounted};
 use crate::events::tracking::stored_at;
 use crate::{Attributes, FileVersion, Move, VfsError};
+use argosy_model::catalog::archive::ArchiveReason;
 
 /// How long a file stays while the session that has downloaded it continues. rclone asks for the hash after the close,
 /// on any of its connections, and deletes its own copy if the file is gone.
@@ -152,7 +153,8 @@ impl Download {
         }
 
         let Some(archive) = &rule.archive else {
-            return endpoint.remove(&source, self.version, true).await.map(drop);
+            let keep = crate::Keep::As(ArchiveReason::Collected);
+            return endpoint.remove(&source, self.version, true, keep).await.map(drop);
         };
 
         let plain = path

@@ -220,7 +220,10 @@ impl OpenFile {
         file.check_write(0, 0)?;
         file.check_size(bytes)?;
         file.admit(Growth::Expect(bytes)).await?;
-        file.writer()?.expect_size(bytes).await
+        match file.writer()?.expect_size(bytes).await {
+            Err(VfsError::Full) if file.context.inner.can_make_room(&file.mounted().storage, bytes).await => Ok(()),
+            expected => expected,
+        }
     }
 
     /// Publishes the upload only if `precondition` accepts the file that is at the target at that time. Otherwise the

@@ -150,6 +150,7 @@ impl OpenFileInner {
         };
 
         if let Err(error) = self.hold_final_size(charge, location).await {
+            Box::pin(self.context.keep_refused(self.writer()?, &error)).await;
             return Err(self.refuse(error, false).await);
         }
 

@@ -28,8 +28,10 @@ use self::accounting::{Charge, RaceCheck, Targets};
 pub(crate) use self::edit::EditQuota;
 pub(crate) use self::file::{FileQuota, Growth};
 pub(crate) use self::orphans::{TrackedFile, TrackedFiles};
+use crate::archive::is_archived;
 use crate::context::OpContext;
 use crate::{FileType, Inner, Vfs, VfsError};
+use argosy_model::catalog::archive::ARCHIVE_FOLDER;
 
 /// Number of entries that a scan reads at once.
 const SCAN_BATCH: usize = 1000;
@@ -132,6 +134,9 @@ fn folders_below<'a>(view: &'a View, parent: &'a StoragePath) -> impl Iterator<I
 impl Inner {
     /// Returns the counted folders that contain the entry `path`, without limits.
     fn counted_folders(&self, path: &StoragePath) -> Targets {
+        if is_archived(&path.path) {
+            return Targets::new();
+        }
         let view = (self.view)();
         let counted = &view.operational.quotas.folders;
         if counted.is_empty() {
@@ -240,10 +245,11 @@ impl Inner {
             };
 
             stack.push((path.clone(), Some(listing)));
-            for entry in entries
-                .iter()
-                .filter(|entry| entry.attributes.file_type != FileType::Partial && entry.name != KEYS_FOLDER)
-            {
+            for entry in entries.iter().filter(|entry| {
+                entry.attributes.file_type != FileType::Partial
+                    && entry.name != KEYS_FOLDER
+                    && entry.name != ARCHIVE_FOLDER
+            }) {
                 entry_count += i64::from(entry.attributes.file_type != FileType::File);
                 match entry.attributes.file_type {
                     FileType::File => total = total + Amount::file(entry.attributes.size),

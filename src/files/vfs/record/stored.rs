@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_events::Event;
 use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::archive::ArchiveReason;
 use argosy_model::catalog::tables::file_records::{FileRecord, RecordId, Stage};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_records::{Protocol, RecordError, Renamed, Storage, StoredFile, Table};
-use argosy_storage::{FileType, Move};
+use argosy_storage::names::ContentName;
+use argosy_storage::{Archiver, FileType, Move};
 use argosy_util::error::Explain;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -20,13 +21,10 @@ use super::stored_version;
 use super::stray::ARCHIVE_DELAY;
 use super::table::{Records, contended, no_quorum};
 use crate::limits::BULK_READ_BYTES;
-use crate::storages::archive;
-use crate::{Inner, SystemCaller, VfsError};
+use crate::{Inner, Keep, SystemCaller, VfsError};
 
 /// Names these steps in events.
 pub(super) const JOB: &str = "handover";
-/// The folder in the default archive for content that was never acknowledged.
-const UNACKNOWLEDGED_FOLDER: &str = "unacknowledged-uploads";
 /// A transfer no longer expects a file that is published later than this after its time.
 const MAX_LATENESS: Duration = Duration::from_secs(10);
 
@@ -50,6 +48,17 @@ impl Stored {
             table: &self.0.inner.records,
             storage: self,
             archive_delay: ARCHIVE_DELAY,
+        }
+    }
+
+    async fn remove_content(&self, content: &VirtualPath, archiver: Option<Arc<dyn Archiver>>) -> Result<(), VfsError> {
+        let (backend, mut request) = self.0.stored_request(content)?;
+        request.caller.archiver = archiver;
+
+        match backend.remove_file(&request, None).await {
+            Ok(true) | Err(VfsError::NotFound) => Ok(()),
+            Ok(false) => Err(contended()),
+            Err(error) => Err(error),
         }
     }
 
@@ -104,6 +113,7 @@ impl Storage for Stored {
 
     async fn rename(&self, from: &VirtualPath, to: &VirtualPath, replaces: bool) -> Result<Renamed, VfsError> {
         let (backend, request) = self.0.stored_request(from)?;
+        let request = self.0.keeping(request, Keep::replaced_if(replaces), Some(to)).await;
         let (_, target) = self.0.stored_request(to)?;
         let how = Move {
             is_unused: replaces,
@@ -118,12 +128,7 @@ impl Storage for Stored {
     }
 
     async fn remove(&self, content: &VirtualPath) -> Result<(), VfsError> {
-        let (backend, request) = self.0.stored_request(content)?;
-        match backend.remove_file(&request, None).await {
-            Ok(true) | Err(VfsError::NotFound) => Ok(()),
-            Ok(false) => Err(contended()),
-            Err(error) => Err(error),
-        }
+        self.remove_content(content, None).await
     }
 
     async fn is_copy(&self, copy: &VirtualPath, content: &VirtualPath, size: u64) -> Result<Option<bool>, VfsError> {
@@ -133,19 +138,19 @@ impl Storage for Stored {
         }
     }
 
-    async fn archive_folder(&self) -> Result<VirtualPath, VfsError> {
-        let folder = archive::folder(&VirtualPath::root(), UNACKNOWLEDGED_FOLDER, self.now());
-        let folder = folder.map_err(|error| VfsError::InvalidName(error.explain()))?;
-        self.0.create_folder_all(&folder).await.map(|()| folder)
-    }
+    async fn archive(&self, record: &FileRecord, content: &VirtualPath) -> Result<(), VfsError> {
+        let keep = match record.stage {
+            Stage::Withdrawn { .. } if record.progress.size == 0 => Keep::Never,
+            Stage::Withdrawn { .. } => Keep::As(ArchiveReason::Withdrawn),
+            _ => Keep::AlwaysAs(ArchiveReason::Refused),
+        };
+        let name = ContentName::parse(content.file_name().unwrap_or_default());
+        let tracking_id = record.tracking_id.clone().or(name.map(|name| name.id.to_owned()));
 
-    fn report_archived(&self, record: &FileRecord, path: VirtualPath) {
-        self.0.inner.journal.record(Event::JobFileCreated {
-            job: JOB.to_owned(),
-            storage: record.place.storage.clone(),
-            path,
-            size: record.progress.size,
-        });
+        let archiver = self
+            .0
+            .archiver(keep, record.place.clone(), tracking_id, Some(record.sender_id));
+        self.remove_content(content, Some(archiver)).await
     }
 
     fn report_step(&self, record: &FileRecord) {
@@ -182,7 +187,7 @@ impl Inner {
     }
 
     /// Hands the file of the record `id` over and publishes it, so that any operation of the storage can be applied to it.
-    /// Content that has no name is deleted or archived instead.
+    /// Content that has no name is archived instead.
     pub(crate) fn settle<'a>(self: &'a Arc<Self>, id: &'a RecordId) -> BoxFuture<'a, Result<(), VfsError>> {
         async move {
             let _turn = self.records.take_turn(id).await;
@@ -197,7 +202,7 @@ impl Inner {
         .boxed()
     }
 
-    /// Deletes the content of the withdrawn files in `folder` now. Returns whether there were any.
+    /// Archives the content of the withdrawn files in `folder` now. Returns whether there were any.
     pub(super) async fn delete_withdrawn(self: &Arc<Self>, folder: &StoragePath) -> Result<bool, VfsError> {
         let records = self.records.applied();
         let is_withdrawn =

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use argosy_events::Event;
 use argosy_events::metrics::Samples;
+use argosy_model::catalog::archive::{ARCHIVE_FOLDER, owner_folder};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
 use argosy_model::catalog::tables::quota_usage::QuotaOp;
 use argosy_model::catalog::tables::removals::{Removal, RemovalDone, RemovalState};
@@ -16,7 +17,6 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
-use argosy_storage::names::ARCHIVE_FOLDER;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -293,7 +293,7 @@ impl Run<'_> {
         Err("something keeps writing to its folders; stop that".into())
     }
 
-    /// Returns the folders of the partner below `base`, including those in the default archive.
+    /// Returns the folders of the partner below `base`, including those in the archive.
     async fn folders(&self, sweep: &Sweep<'_>, base: &StoragePath) -> Result<Vec<VirtualPath>, JobError> {
         let mut folders = Vec::new();
         for removed in &self.removal.folders {
@@ -302,11 +302,13 @@ impl Run<'_> {
             }
         }
         let archive = base.path.join(ARCHIVE_FOLDER.as_bytes())?;
-        if self.removal.archives.is_empty() || sweep.file_type(&archive).await?.is_none() {
+        if sweep.file_type(&archive).await?.is_none() {
             return Ok(folders);
         }
         let mut listing = sweep.files.list(&archive).await?;
         while let Some(day) = listing.next(1).await?.pop() {
+            let own = owner_folder(Some(self.removal.id));
+            folders.push(archive.join(&day.name)?.join(own.as_bytes())?);
             for (transfer, _) in self.removal.archives.iter().filter(|(_, own)| own == base) {
                 folders.push(archive.join(&day.name)?.join(transfer.as_str().as_bytes())?);
             }

@@ -1,6 +1,5 @@
 //! What concerns a storage as a whole: its backend, its health and its periodic cleanups.
 
-pub mod archive;
 pub(super) mod backends;
 pub mod coordination;
 pub(super) mod encryption;

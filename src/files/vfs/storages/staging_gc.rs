@@ -1,4 +1,4 @@
-//! Cleans up abandoned staged uploads, and on the leader also the expired files of the default archives.
+//! Cleans up abandoned staged uploads, and on the leader also the expired files of the archives.
 //!
 //! This node's own leftovers are handled at startup, or later if their storage was not mounted then. Those of nodes
 //! that have left the cluster are removed by age.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use argosy_events::tracking::{NotIndexed, PendingTransfer, Tracking, TrackingState};
 use argosy_events::{Event, HandledFile, Outcome, Stage};
+use argosy_model::catalog::archive::ArchiveReason;
 use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
@@ -24,12 +25,12 @@ use crate::storages::encryption::check_plain_upload;
 use crate::tree::changed_error;
 use crate::upload::scan::sealed_content;
 use crate::{
-    Attributes, ByteStream, Endpoint, FileType, FileVersion, Handover, Inner, Move, OpenOptions, Vfs, VfsError,
+    Attributes, ByteStream, Endpoint, FileType, FileVersion, Handover, Inner, Keep, Move, OpenOptions, Vfs, VfsError,
 };
 
 /// The access of administrators to the files of every storage. Clones are cheap.
 #[derive(Clone)]
-pub struct AdminFiles(Arc<Inner>);
+pub struct AdminFiles(pub(crate) Arc<Inner>);
 
 /// The content of a new file.
 pub struct FileUpload {
@@ -50,7 +51,7 @@ impl Vfs {
 
 impl AdminFiles {
     /// Returns the storage of `location`, if that is a path which a client could use.
-    fn endpoint(&self, location: &StoragePath) -> Result<Endpoint, VfsError> {
+    pub(crate) fn endpoint(&self, location: &StoragePath) -> Result<Endpoint, VfsError> {
         let view = (self.0.view)();
         self.0.check_serving(&view)?;
         check_partner(&view, &location.storage)?;
@@ -65,7 +66,7 @@ impl AdminFiles {
     }
 
     /// Like [`Self::endpoint`], for the path of a new file.
-    fn target_endpoint(&self, location: &StoragePath) -> Result<Endpoint, VfsError> {
+    pub(crate) fn target_endpoint(&self, location: &StoragePath) -> Result<Endpoint, VfsError> {
         let endpoint = self.endpoint(location)?;
         let name = location.path.file_name().ok_or(VfsError::IsFolder)?;
 
@@ -143,12 +144,13 @@ impl AdminFiles {
         Ok(())
     }
 
-    /// Deletes `file`.
+    /// Moves `file` to the archive.
     pub async fn delete(&self, file: &mut HandledFile) -> Result<(), VfsError> {
         let found = self.look_up(file).await?;
         let endpoint = self.endpoint(&file.location())?;
 
-        if !endpoint.remove(&file.path, FileVersion::of(&found), true).await? {
+        let keep = Keep::As(ArchiveReason::Deleted);
+        if !endpoint.remove(&file.path, FileVersion::of(&found), true, keep).await? {
             return Err(VfsError::Unsupported("the file has just changed, and was kept".into()));
         }
         Ok(())
@@ -258,7 +260,7 @@ impl AdminFiles {
         self.write(&target, &to.path, upload).await?;
 
         // A file that has replaced the original by now is a new one, and stays.
-        match source.remove(&from.path, version, true).await {
+        match source.remove(&from.path, version, true, Keep::Never).await {
             Ok(_) => Ok(()),
             Err(error) => Err(VfsError::Io(Message::caused(
                 "the file was copied, but the original could not be removed",
@@ -268,11 +270,20 @@ impl AdminFiles {
     }
 
     /// Stages, scans, publishes and counts a file. The caller holds room for it in the quotas.
-    async fn write(&self, endpoint: &Endpoint, path: &VirtualPath, upload: FileUpload) -> Result<(), VfsError> {
+    pub(crate) async fn write(
+        &self,
+        endpoint: &Endpoint,
+        path: &VirtualPath,
+        upload: FileUpload,
+    ) -> Result<(), VfsError> {
         let size = upload.size;
         let replaced = endpoint.replaced_by(path, upload.replace).await?;
 
-        let (backend, mut request) = endpoint.caller().request_change(path)?;
+        let (backend, request) = endpoint.caller().request_change(path)?;
+        let mut request = endpoint
+            .caller()
+            .keeping(request, Keep::replaced_if(upload.replace), None)
+            .await;
         request.caller.policy = Arc::new(TrustedPolicy {
             mounted: request.mounted.clone(),
             follows_links: false,
@@ -302,7 +313,7 @@ impl AdminFiles {
         Ok(())
     }
 
-    fn pending_transfers(&self, location: &StoragePath, size: u64) -> Vec<PendingTransfer> {
+    pub(crate) fn pending_transfers(&self, location: &StoragePath, size: u64) -> Vec<PendingTransfer> {
         match self.0.hooks.pending_transfers {
             Some(find) => find(&(self.0.view)(), location, size, self.0.clock.now()),
             None => Vec::new(),
@@ -310,7 +321,7 @@ impl AdminFiles {
     }
 
     /// Notes that `file` has arrived at its final location, unless its name there is temporary.
-    fn describe_arrival(&self, file: &mut HandledFile, size: u64) {
+    pub(crate) fn describe_arrival(&self, file: &mut HandledFile, size: u64) {
         let location = file.final_location();
         let temporary_names = (self.0.view)().settings().temporary_names;
 

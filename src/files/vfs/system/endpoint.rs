@@ -22,7 +22,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 
 use crate::record::placement_of;
-use crate::{FileType, QuotaHold, ScanRequest, ScanVerdict, SystemCaller, Vfs, VfsError};
+use crate::{FileType, Keep, QuotaHold, ScanRequest, ScanVerdict, SystemCaller, Vfs, VfsError};
 
 /// A transfer's access to one storage. Paths are relative to the storage's root. Clones are cheap.
 ///
@@ -162,8 +162,27 @@ impl Endpoint {
 
     /// Removes a file that was found to be `version`, if it exists. With `compare`, another version stays.
     /// Returns whether the path is free.
-    pub async fn remove(&self, path: &VirtualPath, version: FileVersion, compare: bool) -> Result<bool, VfsError> {
+    pub async fn remove(
+        &self,
+        path: &VirtualPath,
+        version: FileVersion,
+        compare: bool,
+        keep: Keep,
+    ) -> Result<bool, VfsError> {
+        self.remove_set_aside(path, path, version, compare, keep).await
+    }
+
+    /// Like [`remove`](Self::remove), for a file that was at `original` before it was set aside.
+    pub async fn remove_set_aside(
+        &self,
+        path: &VirtualPath,
+        original: &VirtualPath,
+        version: FileVersion,
+        compare: bool,
+        keep: Keep,
+    ) -> Result<bool, VfsError> {
         let (backend, request) = self.0.request_change(path)?;
+        let request = self.0.keeping(request, keep, Some(original)).await;
         match backend.remove_file(&request, compare.then_some(version)).await {
             Ok(true) => {
                 let freed = Amount::ZERO - Amount::file(version.size);
@@ -237,6 +256,7 @@ impl Endpoint {
     /// Fails with `NotFound` if the object is gone, and with `Exists` if the name is taken and `replace` is false.
     pub async fn publish(&self, target: &VirtualPath, name: &str, size: u64, replace: bool) -> Result<(), VfsError> {
         let (backend, request) = self.0.request_change(target)?;
+        let request = self.0.keeping(request, Keep::replaced_if(replace), None).await;
         let replaced = self.replaced_by(target, replace).await?;
         match backend.publish_temporary(&request, name, replace).await {
             Err(error @ (VfsError::NotFound | VfsError::Exists)) => {
@@ -271,6 +291,18 @@ impl Endpoint {
         replace: bool,
         departure: Option<&Departure>,
     ) -> Result<QuotaHold, VfsError> {
+        let hold = self.hold(target, size, replace, departure).await?;
+        self.0.inner.make_room(&self.0.storage, size, || None).await;
+        Ok(hold)
+    }
+
+    async fn hold(
+        &self,
+        target: &VirtualPath,
+        size: u64,
+        replace: bool,
+        departure: Option<&Departure>,
+    ) -> Result<QuotaHold, VfsError> {
         let replaced = self.replaced_by(target, replace).await?;
         let growth = Amount::file(size) - replaced.map_or(Amount::ZERO, Amount::file);
         let mounted = self.0.request(target)?.1.mounted;
@@ -291,7 +323,7 @@ impl Endpoint {
             from: from.clone(),
             archive: None,
         };
-        self.hold_quota(target, size, false, Some(&departure)).await
+        self.hold(target, size, false, Some(&departure)).await
     }
 
     /// Counts a published file in the quotas and announces its arrival.

@@ -127,6 +127,7 @@ impl SystemCaller {
             owner: OWNER.into(),
             client: None,
             policy,
+            archiver: None,
         };
         Ok((self.current_backend(), Request { mounted, caller }))
     }

@@ -4,8 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use argosy_events::Journal;
+use argosy_model::catalog::archive::{ARCHIVE_FOLDER, ArchiveEntry, ArchiveReason};
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Account, AllowList, Grant, GrantScope, Mount, Operation, Operations, Storage, View};
+use argosy_model::catalog::{
+    Account, AllowList, Grant, GrantScope, Mount, Operation, Operations, Storage, StoragePath, View,
+};
 use argosy_model::clock::Clock;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
@@ -220,6 +223,29 @@ impl Fixture {
     /// Reads a file in `alice`'s home, bypassing the VFS. Returns `None` if it does not exist.
     pub(super) fn read_file(&self, rel: &str) -> Option<Vec<u8>> {
         std::fs::read(self.on_disk(rel)).ok()
+    }
+
+    /// Returns why each file in the archive is there, and what it holds as stored. They are sorted by that.
+    pub(super) fn archived(&self) -> Vec<(ArchiveReason, Vec<u8>)> {
+        let mut folders = vec![self.root().join(ARCHIVE_FOLDER)];
+        let mut files = Vec::new();
+
+        while let Some(folder) = folders.pop() {
+            for entry in std::fs::read_dir(folder).into_iter().flatten() {
+                let file = entry.unwrap().path();
+                if file.is_dir() {
+                    folders.push(file);
+                    continue;
+                }
+
+                let relative = file.strip_prefix(self.root()).unwrap().to_str().unwrap();
+                let location = StoragePath::new(&name("disk"), &path(relative));
+                let entry = ArchiveEntry::parse(&View::default(), &location).unwrap();
+                files.push((entry.reason, std::fs::read(file).unwrap()));
+            }
+        }
+        files.sort_by(|a, b| a.1.cmp(&b.1));
+        files
     }
 
     /// Returns the staged files of all accounts.

@@ -108,7 +108,10 @@ async fn transfer_is_counted_and_announced_and_its_temporary_files_survive_clean
         assert_eq!(used(), Amount::file(size));
     }
     let version = endpoint.version(&target).await.unwrap().unwrap();
-    endpoint.remove(&target, version, true).await.unwrap();
+    endpoint
+        .remove(&target, version, true, crate::Keep::Never)
+        .await
+        .unwrap();
     assert_eq!(used(), Amount::ZERO);
     assert_eq!(*arrivals.lock(), ["/alice/f", "/bob/f", "/bob/f"]);
 
@@ -126,13 +129,15 @@ async fn default_archive_is_hidden_and_expires_by_the_day() {
         view.tenants.insert(name("finance"), tenant);
     });
     let time = |text: &str| argosy_model::clock::UnixMillis::from_rfc3339(text).unwrap();
-    let archive = |base: &str, at: &str| {
-        let folder = crate::storages::archive::folder(&path(base), "deleted", time(at)).unwrap();
-        fixture.root().join(&folder.to_string()[1..]).join("sub/a")
+    // These have the layout of release 0.1.0.
+    let archive = |base: &str, day: &str| {
+        fixture
+            .root()
+            .join(format!("{base}.argosy-archive/{day}/deleted/sub/a"))
     };
-    let expired = ["/", "/alice"].map(|base| archive(base, "2027-01-01T23:59:59Z"));
+    let expired = ["", "alice/"].map(|base| archive(base, "2027-01-01"));
     let kept = [
-        archive("/", "2027-01-02T00:00:00Z"),
+        archive("", "2027-01-02"),
         fixture.root().join(".argosy-archive/other/a"),
         fixture.on_disk("archive/2027-01-01/a"),
     ];
@@ -159,40 +164,45 @@ async fn default_archive_is_hidden_and_expires_by_the_day() {
 async fn transfer_clones_a_file_where_the_file_system_can_full_tier() {
     const SIZE: usize = 64 << 20;
 
-    let host = tempfile::tempdir().unwrap();
-    let shell = |script: &str| {
-        let status = std::process::Command::new("sh")
-            .args(["-ec", script])
-            .current_dir(&host)
-            .status();
-        assert!(status.unwrap().success(), "{script}");
-    };
-    shell("truncate -s 512M image; mkfs.xfs -q image; mkdir xfs; mount -o loop image xfs");
-
-    {
-        let fixture = Fixture::in_folder(tempfile::tempdir_in(host.path().join("xfs")).unwrap());
-        let vfs = fixture.node_with_hooks(VfsHooks::default());
-        let endpoint = vfs.endpoint("test", (vfs.inner.view)().storages.get("disk").unwrap());
-        let content = Vec::from_iter((0..SIZE).map(|index| (index % 251) as u8));
-        std::fs::write(fixture.on_disk("source"), &content).unwrap();
-
-        let source = path("/alice/source");
-        let target = path("/alice/target");
-        let version = endpoint.version(&source).await.unwrap().unwrap();
-        let free_bytes = || {
-            shell("sync -f xfs");
-            let stats = rustix::fs::statvfs(host.path().join("xfs")).unwrap();
-            stats.f_bfree * stats.f_bsize
-        };
-        let before = free_bytes();
-
-        let mut writer = endpoint.begin(&target, "name", false).await.unwrap();
-        assert_eq!(endpoint.copy_within(&source, version, &mut *writer).await, Ok(true));
-        writer.finish(false).await.unwrap();
-        endpoint.publish(&target, "name", version.size, false).await.unwrap();
-
-        assert!(fixture.read_file("target").unwrap() == content);
-        assert!(before - free_bytes() < SIZE as u64 / 8);
+    struct Xfs(tempfile::TempDir);
+    impl Xfs {
+        fn run(&self, script: &str) {
+            let mut shell = std::process::Command::new("sh");
+            let status = shell.args(["-ec", script]).current_dir(&self.0).status();
+            assert!(status.unwrap().success(), "{script}");
+        }
     }
-    shell("umount -l xfs");
+    impl Drop for Xfs {
+        fn drop(&mut self) {
+            self.run("! mountpoint -q xfs || umount -l xfs");
+        }
+    }
+
+    let xfs = Xfs(tempfile::tempdir().unwrap());
+    xfs.run("truncate -s 512M image; mkfs.xfs -q image; mkdir xfs; mount -o loop image xfs");
+    let mount_point = xfs.0.path().join("xfs");
+    let free_bytes = || {
+        xfs.run("sync -f xfs");
+        let stats = rustix::fs::statvfs(&mount_point).unwrap();
+        stats.f_bfree * stats.f_bsize
+    };
+
+    let fixture = Fixture::in_folder(tempfile::tempdir_in(&mount_point).unwrap());
+    let vfs = fixture.node_with_hooks(VfsHooks::default());
+    let endpoint = vfs.endpoint("test", (vfs.inner.view)().storages.get("disk").unwrap());
+    let content = Vec::from_iter((0..SIZE).map(|index| (index % 251) as u8));
+    std::fs::write(fixture.root().join("source"), &content).unwrap();
+
+    let source = path("/source");
+    let target = path("/target");
+    let version = endpoint.version(&source).await.unwrap().unwrap();
+    let before = free_bytes();
+
+    let mut writer = endpoint.begin(&target, "name", false).await.unwrap();
+    assert_eq!(endpoint.copy_within(&source, version, &mut *writer).await, Ok(true));
+    writer.finish(false).await.unwrap();
+    endpoint.publish(&target, "name", version.size, false).await.unwrap();
+
+    assert!(std::fs::read(fixture.root().join("target")).unwrap() == content);
+    assert!(before.saturating_sub(free_bytes()) < SIZE as u64 / 8);
 }

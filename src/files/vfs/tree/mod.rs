@@ -16,6 +16,7 @@ use argosy_util::error::{Explain, Message};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use self::walk::TreeEntry;
+use crate::archive::client::{Archiving, SetAside};
 use crate::{AttributeChange, Attributes, FileType, FileVersion, OpenOptions, Permissions, Vfs, VfsError};
 
 /// Maximum number of entries in a tree that one request may process.
@@ -280,9 +281,14 @@ impl TreeOps<'_> {
             let _ = backup_vfs.rename(self.session, backup_path, to, false).await;
             return Err(error);
         }
-        match self.vfs.attributes(self.session, backup_path, false).await?.file_type {
-            FileType::Folder => self.remove_temporary(backup_path).await,
-            _ => self.vfs.remove(self.session, backup_path).await.map(|()| Vec::new()),
+
+        let vfs = &self.vfs.with_archiving(Archiving::SetAside(Arc::new(SetAside {
+            aside: backup_path.clone(),
+            original: to.clone(),
+        })));
+        match vfs.attributes(self.session, backup_path, false).await?.file_type {
+            FileType::Folder => TreeOps { vfs, ..self }.remove_temporary(backup_path).await,
+            _ => vfs.remove(self.session, backup_path).await.map(|()| Vec::new()),
         }
     }
 
@@ -375,7 +381,10 @@ impl TreeOps<'_> {
 
         if replaced.is_err() && temp_may_exist {
             let _ = if copy.is_file {
-                self.vfs.remove(self.session, &copy.temp_path).await
+                self.vfs
+                    .with_archiving(Archiving::Off)
+                    .remove(self.session, &copy.temp_path)
+                    .await
             } else {
                 self.remove_temporary(&copy.temp_path).await.map(|_| ())
             };
@@ -524,13 +533,14 @@ impl TreeOps<'_> {
         Ok(failures)
     }
 
-    /// Removes a file, unless it no longer matches `expected`.
+    /// Removes a file that has been copied, unless it no longer matches `expected`.
     async fn remove_unchanged(self, path: &VirtualPath, expected: &Attributes) -> Result<(), VfsError> {
         let current = self.vfs.attributes(self.session, path, false).await?;
         if !is_same_version(&current, expected) {
             return Err(changed_error());
         }
         self.vfs
+            .with_archiving(Archiving::Off)
             .remove_version(self.session, path, Some(FileVersion::of(&current)))
             .await
     }

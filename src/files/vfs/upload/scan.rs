@@ -316,6 +316,9 @@ impl SealedUpload<'_> {
         {
             tracing::error!(scanner = %scanner.name, %error, "failed to quarantine an infected file");
         }
+        if scanner.spec.quarantine.is_none() {
+            self.context.keep_refused(self.file, &error).await;
+        }
         self.context.emit(event);
         error
     }

@@ -131,6 +131,8 @@ pub(super) fn concerns<'a>(view: &View, id: &'a str, alert: &'a Alert, origins: 
         | Cause::Held
         | Cause::Paused
         | Cause::Manual
+        | Cause::Unread
+        | Cause::Evicted
         | Cause::Unknown => None,
     };
 

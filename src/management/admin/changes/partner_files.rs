@@ -29,7 +29,8 @@ pub fn restore(view: &View, changes: &ChangedObjects, warnings: &mut Vec<String>
         .filter(|(key, change)| matches!(key.kind, Kind::Partner | Kind::Account) && !change.has_moved)
     {
         let Some(original) = &change.original else { continue };
-        let is_kept = view.operational.removals.of(original.id).is_some();
+        let removal = view.operational.removals.of(original.id);
+        let is_kept = removal.is_some();
         if key.kind == Kind::Account && !is_kept {
             continue;
         }
@@ -53,9 +54,14 @@ pub fn restore(view: &View, changes: &ChangedObjects, warnings: &mut Vec<String>
                     ));
                 }
                 warnings.push(format!(
-                    "{key}: partial uploads, share links and the records of transfers and AS2 messages are not \
-                     restored, so a transfer that keeps its source files sends them again"
+                    "{key}: partial uploads, share links and the records of AS2 messages are not restored"
                 ));
+                if !removal.is_some_and(|removal| removal.identities.iter().any(|own| own.id == original.id)) {
+                    warnings.push(format!(
+                        "{key}: its history and the records of its transfers are gone, so a transfer that keeps its \
+                         source files sends them again"
+                    ));
+                }
             }
         }
     }

@@ -183,6 +183,8 @@ async fn propose(
     will_retry: bool,
 ) -> Result<u64, Problem> {
     transaction.approval = caller.approval.clone();
+    transaction.keeps_identities =
+        api.node.feature_level() >= 2 && transaction.deletes.iter().any(|key| key.kind == Kind::Partner);
     if caller.planning.is_outdated() {
         request.id = derive_id(request.id, b"planned again");
     }

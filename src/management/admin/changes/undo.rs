@@ -39,8 +39,8 @@ enum Obstacle {
     Deleted,
     #[error("is now another object of the same name")]
     Replaced,
-    #[error("was moved from outside your tenants")]
-    Moved,
+    #[error("was moved from outside your tenants, or brought back by an undo")]
+    Older,
     #[error("has been changed again in the same fields")]
     Changed,
 }
@@ -53,7 +53,7 @@ fn without_change(record: &Record, current: Option<&Object<Spec>>) -> Result<Opt
         (Some(_), Some(_), None) => Err(Obstacle::Deleted),
         (_, None, Some(_)) => Err(Obstacle::Replaced),
         (_, Some(after), Some(current)) if after.id != current.id => Err(Obstacle::Replaced),
-        (None, Some(after), Some(_)) if after.id.first_revision() != record.revision => Err(Obstacle::Moved),
+        (None, Some(after), Some(_)) if after.id.first_revision() != record.revision => Err(Obstacle::Older),
         (None, Some(_), Some(_)) => Ok(None),
         (Some(before), Some(after), Some(current)) => {
             let spec = revert_spec(&before.spec, &after.spec, &current.spec)?;

@@ -2,6 +2,7 @@
 //!
 //! They follow from the audit index, so every node finds the same ones. The index is read only after it has changed.
 
+mod archive;
 mod outboxes;
 mod presence;
 mod retries;
@@ -26,6 +27,7 @@ use self::retries::Retries;
 use self::round::Round;
 use self::unrouted::UnroutedFile;
 use crate::assess::Symptom;
+use argosy_events::Event;
 
 /// The causes whose symptoms follow from [`Unfinished`], and last as long as their alert.
 const LASTING_CAUSES: [Cause; 3] = [Cause::Refused, Cause::Interrupted, Cause::TemporaryName];
@@ -37,6 +39,9 @@ pub struct Uploads {
     progress: Option<u64>,
     unfinished: Unfinished,
     unrouted: Vec<UnroutedFile>,
+    /// The events of the archive, with their times.
+    archive: Vec<(UnixMillis, Event)>,
+    node: NodeHandle,
     outboxes: Outboxes,
     presence: Presence,
     retries: Retries,
@@ -50,6 +55,8 @@ impl Uploads {
             progress: None,
             unfinished: Unfinished::default(),
             unrouted: Vec::new(),
+            archive: Vec::new(),
+            node: node.clone(),
             outboxes: Outboxes::default(),
             presence: Presence::new(vfs),
             retries: Retries::new(node),
@@ -67,6 +74,11 @@ impl Uploads {
         if progress != self.progress {
             self.unfinished = self.index.unfinished(round.earliest(&LASTING_CAUSES)).await?;
             self.unrouted = unrouted::search(&self.index, &round).await?;
+            // The nodes of 0.1.0 cannot store these causes.
+            if self.node.feature_level() >= 2 {
+                let since = round.earliest(&[Cause::Unread, Cause::Evicted]);
+                self.archive = archive::search(&self.index, since).await?;
+            }
             self.outboxes.refresh(&self.index).await?;
             self.progress = progress;
         }
@@ -74,6 +86,11 @@ impl Uploads {
 
         let mut findings = round.findings(&self.unfinished, self.outboxes.found());
         findings.extend(self.unrouted.iter().filter_map(|file| round.of_unrouted(file)));
+        findings.extend(
+            self.archive
+                .iter()
+                .filter_map(|(time, event)| round.of_archive(*time, event)),
+        );
         self.presence.remove_missing(&round, &mut findings).await;
         self.retries.postpone(&round, &mut findings).await;
 

@@ -44,6 +44,7 @@ fn file_of(finding: &Finding<'_>) -> Option<FileKey> {
         Cause::TemporaryName | Cause::Uncollected | Cause::Unmatched => {
             Some((finding.symptom.file.as_ref()?.location.clone(), finding.time))
         }
+        Cause::Unread => Some((finding.archived_at.clone()?, finding.time)),
         _ => None,
     }
 }

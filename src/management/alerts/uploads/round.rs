@@ -14,6 +14,8 @@ use argosy_util::error::Message;
 
 use super::unrouted::{UnroutedFile, is_in_source};
 use crate::assess::Symptom;
+use argosy_events::Event;
+use argosy_util::text::{format_size, plural};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Time after which a file that a partner has not downloaded needs a person.
@@ -36,6 +38,8 @@ pub(super) struct Finding<'a> {
     pub subject_id: ObjectId,
     /// The time of the symptom.
     pub time: UnixMillis,
+    /// Where its file is in the archive. The symptom ends when it has left that.
+    pub archived_at: Option<StoragePath>,
     /// The alert to which it belongs, if that exists.
     pub alert: Option<&'a Alert>,
 }
@@ -142,6 +146,41 @@ impl<'a> Round<'a> {
         Some(finding)
     }
 
+    /// Returns the finding for an event of the archive.
+    pub fn of_archive(&self, time: UnixMillis, event: &Event) -> Option<Finding<'a>> {
+        match event {
+            Event::ArchiveEvicted {
+                storage,
+                files,
+                only_copies,
+                bytes,
+            } => {
+                let subject = self.subject(&ObjectKey::new(Kind::Storage, storage), None)?;
+                let reason = format!(
+                    "{} with {} went last, {only_copies} of which had reached no recipient",
+                    plural(*files, "file"),
+                    format_size(*bytes)
+                );
+                let mut finding = self.finding(Cause::Evicted, &subject, time, &reason)?;
+                finding.symptom.delay = Some(Duration::ZERO);
+                finding.symptom.count = *files;
+                Some(finding)
+            }
+            Event::FileOperation(deletion) => {
+                let subject = self.watched_account(&deletion.account, None)?;
+                let mut finding = self.finding(Cause::Unread, &subject, time, "")?;
+                finding.archived_at = Some(deletion.target_location()?);
+                finding.symptom.delay = Some(Duration::ZERO);
+                finding.symptom.file = Some(AlertFile {
+                    location: deletion.location()?,
+                    id: event.tracking().map(|tracking| tracking.id.clone()),
+                });
+                Some(finding)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the object `key`, unless it is not the one that has `expected_id`.
     fn subject(&self, key: &ObjectKey, expected_id: Option<ObjectId>) -> Option<Subject> {
         let id = self.view.id_of(key)?;
@@ -214,7 +253,7 @@ impl<'a> Round<'a> {
         let id = Alert::id_of(cause, subject.id, subject.partner.as_ref());
         let alert: Option<&'a Alert> = view.operational.alerts.get(&id).map(|alert| alert.as_ref());
 
-        let can_last = !matches!(cause, Cause::Infected | Cause::LoginFailed);
+        let can_last = !matches!(cause, Cause::Infected | Cause::LoginFailed | Cause::Evicted);
         let is_in_alert = alert.is_some_and(|alert| alert.state() != AlertState::Dismissed && time >= alert.since);
         let is_current = time >= self.now - max_age(cause) || can_last && is_in_alert;
 
@@ -227,6 +266,7 @@ impl<'a> Round<'a> {
             },
             subject_id: subject.id,
             time,
+            archived_at: None,
             alert,
         })
     }

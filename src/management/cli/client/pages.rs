@@ -44,6 +44,7 @@ macro_rules! pages {
 }
 
 pages! {
+    argosy_api::archive::ArchivedFiles: files, gaps;
     ExportPage: objects, omitted, requires;
     FilePage: files;
     HistoryPage: entries;

@@ -1,23 +1,24 @@
 //! `argosy file ...`: follows files, and acts on them.
 
+mod archive;
 mod change;
+mod resend;
 mod stored;
 
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, Order, SearchEvents};
 use argosy_api::files::{
-    AccountFilter, Delivery, DueTime, GetFile, ListDeadlines, ListFiles, MAX_RESENT_FILES, Period, ResendFiles,
-    ResendSelection, TrackedFile, TrackingFilter, TrackingState,
+    AccountFilter, Delivery, Direction, DueTime, GetFile, ListDeadlines, ListFiles, Period, TrackedFile,
+    TrackingFilter, TrackingState,
 };
 use argosy_events::{As2Subject, EventType};
-use argosy_model::ids::Name;
-use argosy_util::error::Message;
-use argosy_util::text::{compact_size, plural};
+use argosy_util::text::compact_size;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use self::archive::ArchiveCommand;
 use self::change::ChangeCommand;
+use self::resend::ResendArgs;
 use self::stored::StoredCommand;
-use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
 use crate::output::{self, ColumnOf, Format, describe, format_time, one_line};
 use crate::resource::read::warn_of_unknown_partners;
@@ -35,9 +36,13 @@ const STATES: &[&str] = &[
     "deleted",
 ];
 
+const DIRECTIONS: &[&str] = &["inbound", "outbound"];
+
 const COLUMNS: &[ColumnOf<TrackedFile>] = &[
     ("ID", |file| json!(file.id)),
     ("ARRIVED", |file| json!(file.arrived_at)),
+    ("PARTNER", |file| json!(file.partners)),
+    ("DIRECTION", |file| json!(file.direction())),
     ("SENDER", |file| json!(file.sender)),
     ("NAME", |file| json!(file.name)),
     ("SIZE", |file| json!(compact_size(file.size))),
@@ -88,6 +93,9 @@ pub enum FileCommand {
         /// Only files from or to this partner
         #[arg(long, value_name = "NAME")]
         partner: Option<String>,
+        /// Only files that came from a partner, or that went to one
+        #[arg(long, value_name = "DIRECTION", value_parser = parse::one_of::<Direction>(DIRECTIONS))]
+        direction: Option<Direction>,
         /// Only files that this account sent or downloaded
         #[arg(long, value_name = "NAME")]
         account: Option<String>,
@@ -105,6 +113,9 @@ pub enum FileCommand {
         /// Maximum number of files
         #[arg(long, value_name = "NUMBER", default_value = "100")]
         limit: std::num::NonZeroUsize,
+        /// Print CSV, for a spreadsheet
+        #[arg(long)]
+        csv: bool,
     },
     /// Show where a file is, and its state for each destination
     Show {
@@ -129,19 +140,9 @@ pub enum FileCommand {
     ///
     /// The `overwrite` rule of each destination applies, so by default the earlier copy must be removed first. A file
     /// that has failed or is in doubt is only retried.
-    Resend {
-        /// The tracking IDs
-        #[arg(value_name = "ID", required = true, num_args = 1..=MAX_RESENT_FILES)]
-        ids: Vec<String>,
-        /// Only to this destination, as shown by `argosy file show`
-        #[arg(long, value_name = "STORAGE:PATH")]
-        destination: Option<String>,
-        /// Only through this transfer
-        #[arg(long, value_name = "NAME")]
-        transfer: Option<Name>,
-        #[command(flatten)]
-        confirm: ConfirmArgs,
-    },
+    Resend(ResendArgs),
+    #[command(flatten)]
+    Archive(ArchiveCommand),
     #[command(flatten)]
     Stored(StoredCommand),
 }
@@ -199,16 +200,19 @@ impl Run for FileCommand {
         match self {
             Self::List {
                 partner,
+                direction,
                 account,
                 transfer,
                 state,
                 name,
                 period,
                 limit,
+                csv,
             } => {
                 warn_of_unknown_partners(context, partner.as_slice()).await;
                 let filter = TrackingFilter {
                     partner,
+                    direction,
                     account,
                     transfer,
                     state,
@@ -230,6 +234,9 @@ impl Run for FileCommand {
                     output::warn("more files may match; raise --limit");
                 }
                 list.files.truncate(limit.get());
+                if csv {
+                    return output::emit(&argosy_api::files::to_csv(&list.files));
+                }
                 output::print_table(context.format, COLUMNS, &list.files, &json!(list))
             }
             Self::Show { id } => {
@@ -242,47 +249,8 @@ impl Run for FileCommand {
             Self::Change(command) => command.run(context).await,
             Self::Stored(command) => command.run(context).await,
             Self::Receipt { id, partner } => print_receipt(context, id, partner).await,
-            Self::Resend {
-                ids,
-                destination,
-                transfer,
-                confirm,
-            } => {
-                confirm.confirm(&format!("Deliver {} again?", plural(ids.len() as u64, "file")))?;
-                let reply = context
-                    .call(ResendFiles {
-                        selection: ResendSelection {
-                            ids,
-                            transfer,
-                            destination,
-                        },
-                    })
-                    .await?;
-                let queued = reply.files.iter().filter(|file| !file.destinations.is_empty());
-                let lines = queued.map(|file| {
-                    one_line(&format!(
-                        "queued {} for {}; see `argosy file show {}`",
-                        file.name,
-                        file.destinations.join(", "),
-                        file.id
-                    )) + "\n"
-                });
-                match context.format {
-                    Format::Table => output::emit(&String::from_iter(lines))?,
-                    format => output::print_value(format, &reply.json)?,
-                }
-
-                let mut errors = Vec::from_iter(reply.files.iter().filter_map(|file| {
-                    let detail = format!("cannot send {} again: {}", file.name, file.error.as_ref()?);
-                    Some(Message {
-                        detail: one_line(&detail),
-                        hint: file.hint.clone(),
-                    })
-                }));
-                let last = errors.pop();
-                errors.iter().map(Message::to_string).for_each(output::warn);
-                last.map_or(Ok(()), |error| Err(CliError::explained(error)))
-            }
+            Self::Resend(args) => args.run(context).await,
+            Self::Archive(command) => command.run(context).await,
         }
     }
 }

@@ -15,6 +15,7 @@ use argosy_model::path::windows;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::archive::Selection;
 use crate::client::Reply;
 use crate::client::download::Download;
 use crate::confirm::ConfirmArgs;
@@ -23,6 +24,7 @@ use crate::output::one_line;
 use crate::parse::{self, ValueError};
 use crate::sys::AtomicFile;
 use crate::{Context, Run};
+use argosy_api::archive::{ArchiveReason, DownloadArchivedFile};
 
 /// The subcommands of `argosy file` that act on a file in a storage.
 #[derive(Debug, Subcommand)]
@@ -48,6 +50,8 @@ pub enum StoredCommand {
         target: Target,
     },
     /// Delete a file from its storage
+    ///
+    /// It goes to the archive, unless the storage has none. `argosy file erase` destroys it.
     #[command(alias = "remove")]
     Delete {
         #[command(flatten)]
@@ -64,6 +68,9 @@ pub enum StoredCommand {
         /// The local file to create or replace; by default a new one of the same name in the current directory
         #[arg(value_name = "LOCAL")]
         local_file: Option<PathBuf>,
+        /// Download its latest version from the archive
+        #[arg(long)]
+        archived: bool,
     },
     /// Upload a file to a storage
     ///
@@ -90,7 +97,7 @@ pub struct FileArg {
 }
 
 #[derive(Debug, Clone)]
-enum FileRef {
+pub(super) enum FileRef {
     Id(String),
     Location(StoragePath),
 }
@@ -103,7 +110,7 @@ pub struct Target {
     is_folder: bool,
 }
 
-fn parse_location(text: &str) -> Result<StoragePath, ValueError> {
+pub(super) fn parse_location(text: &str) -> Result<StoragePath, ValueError> {
     let (storage, path) = text.split_once(":/").ok_or(ValueError::Expected(
         "a storage and a path, such as files:/acme/inbox/a.csv",
     ))?;
@@ -113,7 +120,7 @@ fn parse_location(text: &str) -> Result<StoragePath, ValueError> {
     })
 }
 
-fn parse_file(text: &str) -> Result<FileRef, ValueError> {
+pub(super) fn parse_file(text: &str) -> Result<FileRef, ValueError> {
     if text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         parse::name(text).map(FileRef::Id)
     } else {
@@ -167,9 +174,8 @@ impl FileArg {
             return Ok(only.location.clone());
         }
         if copies.is_empty() {
-            return Err(CliError::failed(
-                "no copy of the file remains outside the default archive",
-            ));
+            let error = CliError::failed("no copy of the file remains outside the archive");
+            return Err(error.with_hint("see `argosy file archived` and `argosy file download --archived`"));
         }
 
         let locations = Vec::from_iter(copies.iter().map(|copy| copy.location.to_string()));
@@ -202,7 +208,7 @@ impl Run for StoredCommand {
             }
             Self::Delete { file, confirm } => {
                 let location = file.locate(context).await?;
-                confirm.confirm(&format!("Delete {location}? This cannot be undone."))?;
+                confirm.confirm(&format!("Delete {location}?"))?;
 
                 let operation = DeleteFile {
                     name: location.storage,
@@ -210,7 +216,24 @@ impl Run for StoredCommand {
                 };
                 print(context, "deleted", &context.call(operation).await?)
             }
-            Self::Download { file, local_file } => download(context, file.locate(context).await?, local_file).await,
+            Self::Download {
+                file,
+                local_file,
+                archived: true,
+            } => download_archived(context, file.file, local_file).await,
+            Self::Download {
+                file,
+                local_file,
+                archived: false,
+            } => {
+                let location = file.locate(context).await?;
+                let local_file = local_path(local_file, location.path.file_name().unwrap_or_default())?;
+                let operation = DownloadFile {
+                    name: location.storage,
+                    file: FileQuery { path: location.path },
+                };
+                save(context, &operation, &local_file).await
+            }
             Self::Upload {
                 local_file,
                 target,
@@ -245,28 +268,52 @@ async fn relocate(context: &Context, from: StoragePath, to: StoragePath) -> Resu
     context.call(operation).await
 }
 
-async fn download(context: &Context, location: StoragePath, local_file: Option<PathBuf>) -> Result<(), CliError> {
-    let local_file = match local_file {
-        Some(path) => path,
-        None => {
-            // A partner has chosen the name, so it must neither lead elsewhere nor replace a file.
-            let name = windows::sanitize(location.path.file_name().unwrap_or_default());
-            let path = PathBuf::from(String::from_utf8_lossy(&name).into_owned());
-            if name.starts_with(b".") || path.exists() {
-                let message = format!("{} exists or would be hidden", path.display());
-                return Err(CliError::failed(one_line(&message)).with_hint("name the local file as the last argument"));
-            }
-            path
-        }
-    };
+async fn download_archived(context: &Context, file: FileRef, local_file: Option<PathBuf>) -> Result<(), CliError> {
+    let latest = Selection::of(file.clone())
+        .list(context, 1)
+        .await?
+        .files
+        .into_iter()
+        .next();
+    let latest = latest.filter(|latest| !matches!(&file, FileRef::Location(path) if *path != latest.original));
+    let missing = || CliError::failed("the archive has no such file").with_hint("see `argosy file archived`");
+    let latest = latest.ok_or_else(missing)?;
 
-    let operation = DownloadFile {
-        name: location.storage,
-        file: FileQuery { path: location.path },
+    let suffix: &[u8] = if latest.reason == ArchiveReason::Infected {
+        b".infected"
+    } else {
+        b""
     };
+    let name = [latest.original.path.file_name().unwrap_or_default(), suffix].concat();
+    let operation = DownloadArchivedFile {
+        name: latest.location.storage,
+        file: FileQuery {
+            path: latest.location.path,
+        },
+    };
+    save(context, &operation, &local_path(local_file, &name)?).await
+}
+
+/// Returns the `chosen` local file, or else a new one called `name`.
+fn local_path(chosen: Option<PathBuf>, name: &[u8]) -> Result<PathBuf, CliError> {
+    if let Some(path) = chosen {
+        return Ok(path);
+    }
+
+    // A partner has chosen the name, so it must neither lead elsewhere nor replace a file.
+    let name = windows::sanitize(name);
+    let path = PathBuf::from(String::from_utf8_lossy(&name).into_owned());
+    if name.starts_with(b".") || path.exists() {
+        let message = format!("{} exists or would be hidden", path.display());
+        return Err(CliError::failed(one_line(&message)).with_hint("name the local file as the last argument"));
+    }
+    Ok(path)
+}
+
+async fn save(context: &Context, operation: &impl Operation, local_file: &Path) -> Result<(), CliError> {
     let mut download = Download::start(&context.client, &operation.to_request()).await?;
 
-    let mut file = AtomicFile::create(&local_file, 0o600)?;
+    let mut file = AtomicFile::create(local_file, 0o600)?;
     download.copy_to(&mut file).await?;
     file.commit()?;
 

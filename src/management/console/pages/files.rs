@@ -25,6 +25,9 @@ use crate::prelude::*;
 /// Files per page, and so per selection.
 const PAGE_SIZE: usize = 50;
 
+/// Maximum number of files that are exported or sent again at once.
+const MAX_LISTED_FILES: usize = 10_000;
+
 /// Maximum number of due times on a page.
 const MAX_ROWS: usize = 200;
 
@@ -49,12 +52,28 @@ pub fn routes() -> Router {
     Router::new()
         .route("/console/files", get(list).post(resend))
         .route("/console/files/{id}", get(show))
+        .route("/console/resend", get(preview_resend))
         .route("/console/expected", get(expected))
 }
 
 /// Returns the URL of a file's page.
 pub fn href(id: impl ToString) -> String {
     format!("/console/files/{}", encode(id.to_string()))
+}
+
+/// Returns the URL of a copy of `file`, unless that is among the files of a deleted partner.
+fn copy_href(file: &TrackedFile, copy: &argosy_model::catalog::StoragePath) -> Option<String> {
+    use argosy_model::catalog::archive::ARCHIVE_FOLDER;
+    use argosy_model::catalog::tables::removals::REMOVED_FOLDER;
+
+    let is_in = |folder: &str| copy.path.components().any(|name| name == folder.as_bytes());
+    if is_in(REMOVED_FOLDER) {
+        None
+    } else if is_in(ARCHIVE_FOLDER) {
+        Some(super::archive::href(&file.id))
+    } else {
+        Some(super::folders::file_href(copy))
+    }
 }
 
 /// Returns the URL of the `expected-file` that a due time belongs to.
@@ -279,6 +298,7 @@ fn active_chips(ctx: &Context, states: &[(&str, &str)]) -> Vec<Chip> {
     let mut filters = vec![
         ("name", "Name"),
         ("partner", "Partner"),
+        ("direction", "Direction"),
         ("account", "Account"),
         ("transfer", "Transfer"),
     ];
@@ -310,6 +330,14 @@ impl ListPage<'_> {
         active_chips(self.ctx, &STATES)
     }
 
+    /// Returns the link that sends the files of this search again, once it is limited to one direction and a period.
+    fn resend_url(&self) -> Option<String> {
+        let query = &self.ctx.query;
+        let is_limited = query.trimmed("direction").is_some() && query.trimmed("since").is_some();
+        let (_, search) = self.ctx.here().split_once('?')?;
+        (is_limited && self.ctx.can_operate()).then(|| format!("/console/resend?{search}"))
+    }
+
     fn has_selection(&self) -> bool {
         let mut files = self.page.iter().flat_map(|page| &page.files);
         self.ctx.can_operate() && files.any(|file| self.resending.is_possible(file))
@@ -322,20 +350,93 @@ async fn transfer_status(ctx: &Context) -> Option<TransferStatus> {
     ctx.call(GetTransferStatus { name }).await.ok()
 }
 
+fn filter_in(fields: &Fields) -> Result<TrackingFilter> {
+    let states = fields.get("state").split_terminator(',');
+    let direction = serde_json::from_value(json!(fields.trimmed("direction")));
+
+    Ok(TrackingFilter {
+        account: fields.trimmed("account"),
+        partner: fields.trimmed("partner"),
+        direction: direction.map_err(|_| Error::invalid_filter("direction"))?,
+        transfer: fields.trimmed("transfer"),
+        name: fields.trimmed("name"),
+        state: serde_json::from_value(states.collect()).map_err(|_| Error::invalid_filter("state"))?,
+    })
+}
+
+/// Returns the files of all pages, the newest first.
+async fn all_files(ctx: &Context, filter: TrackingFilter, period: Period) -> Result<Vec<TrackedFile>> {
+    let mut files = Vec::new();
+    let mut after = None;
+
+    while files.len() <= MAX_LISTED_FILES {
+        let request = ListFiles {
+            filter: filter.clone(),
+            period: period.clone(),
+            page: argosy_api::options::Paging {
+                limit: Some(1000),
+                after,
+            },
+        };
+        let page = ctx.call(request).await?;
+        files.extend(page.files);
+        after = page.next;
+        if after.is_none() {
+            return Ok(files);
+        }
+    }
+    Err(Error::invalid(format!(
+        "more than {MAX_LISTED_FILES} files match; choose a shorter period"
+    )))
+}
+
+#[derive(Template)]
+#[template(path = "files/resend.html")]
+struct ResendPage<'a> {
+    ctx: &'a Context,
+    files: Vec<TrackedFile>,
+    places: FilePlaces,
+}
+
+impl ResendPage<'_> {
+    fn count(&self) -> String {
+        plural(self.files.len() as u64, "file")
+    }
+}
+
+/// Shows the delivered files of a search, which are sent again once that is confirmed.
+async fn preview_resend(ctx: Context) -> Result {
+    let filter = TrackingFilter {
+        state: vec![TrackingState::Delivered, TrackingState::Collected],
+        ..filter_in(&ctx.query)?
+    };
+    let mut files = all_files(&ctx, filter, period(&ctx.query)).await?;
+    files.retain(|file| !file.deliveries.is_empty());
+    files.reverse();
+
+    let places = FilePlaces::new(Places::load(&ctx).await, &files);
+    render(&ResendPage {
+        ctx: &ctx,
+        files,
+        places,
+    })
+}
+
 async fn list(ctx: Context) -> Result {
     if ctx.query.has("queue") {
         return file_queue::show(&ctx).await;
     }
 
     let query = &ctx.query;
-    let states = ctx.query.get("state").split_terminator(',');
-    let filter = TrackingFilter {
-        account: query.trimmed("account"),
-        partner: query.trimmed("partner"),
-        transfer: query.trimmed("transfer"),
-        name: query.trimmed("name"),
-        state: serde_json::from_value(states.collect()).map_err(|_| Error::invalid_filter("state"))?,
-    };
+    let filter = filter_in(query)?;
+    if query.is("format", "csv") {
+        let csv = argosy_api::files::to_csv(&all_files(&ctx, filter, period(query)).await?);
+        let headers = [
+            (http::header::CONTENT_TYPE, "text/csv; charset=utf-8"),
+            (http::header::CONTENT_DISPOSITION, "attachment; filename=\"files.csv\""),
+        ];
+        return Ok((headers, csv).into_response());
+    }
 
     let page = keep_form(
         ctx.call(ListFiles {
@@ -449,13 +550,16 @@ async fn resend(ctx: Context) -> Result {
         return Err(Error::invalid("select the files first"));
     }
 
-    let selection = ResendSelection {
-        ids,
-        transfer: ctx.form.choice("transfer")?,
-        destination: ctx.form.optional("destination"),
-    };
+    let mut reply = Resends { files: Vec::new() };
+    for ids in ids.chunks(argosy_api::files::MAX_RESENT_FILES) {
+        let selection = ResendSelection {
+            ids: ids.to_vec(),
+            transfer: ctx.form.choice("transfer")?,
+            destination: ctx.form.optional("destination"),
+        };
+        reply.files.extend(ctx.call(ResendFiles { selection }).await?.files);
+    }
 
-    let reply = ctx.call(ResendFiles { selection }).await?;
     match &reply.files[..] {
         [file] if file.error.is_none() => Ok(ctx.redirect(
             &href(&file.id),

@@ -4,6 +4,7 @@
 mod access;
 mod account_activity;
 mod accounts;
+pub mod archive;
 mod as2_receipts;
 mod directory;
 mod partners;
@@ -65,6 +66,7 @@ pub fn routes() -> Router {
         // Activity.
         activity::routes(),
         alerts::routes(),
+        archive::routes(),
         files::routes(),
         reports::routes(),
         handlers::routes(),

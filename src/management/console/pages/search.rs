@@ -155,6 +155,7 @@ const ACTIONS: &[(Kind, &str, &str, &str)] = &[
     (Kind::ReportSchedule, "Send a report", "/console/reports", "now monthly mail"),
     (Kind::Transfer, "Run or pause a transfer", "/console/transfers", "start stop resume retry now"),
     (Kind::Account, "Send a file again", "/console/files", "resend retry"),
+    (Kind::Account, "Restore a deleted file", "/console/archive", "archive undelete erase"),
     (Kind::Account, "Reset a password", "/console/accounts", "invite unlock account"),
     (Kind::Account, "Disconnect a session", "/console/sessions", "close kick"),
     (Kind::Account, "Undo a change", "/console/changes", "revert rollback"),

@@ -21,6 +21,7 @@ mod assets;
 mod branding;
 mod challenge;
 mod credentials;
+mod deleted;
 mod folder;
 pub mod html;
 mod links;
@@ -82,7 +83,9 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
     let account_form = account::Form::at(path);
 
     let allowed = match path {
-        "/sign-in" | "/account" | "/forgot-password" | argosy_auth::links::PATH | sent::PATH => "GET, HEAD, POST",
+        "/sign-in" | "/account" | "/forgot-password" | argosy_auth::links::PATH | sent::PATH | deleted::PATH => {
+            "GET, HEAD, POST"
+        }
         "/sign-out" | "/sign-in/code" | "/sign-in/challenge" | "/sign-in/sso" => "POST",
         _ if account_form.is_some() => "POST",
         sign_on::CALLBACK_PATH => "GET",
@@ -111,6 +114,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
         argosy_auth::links::PATH => links::set_credentials(connection, head, body).boxed().await,
         "/" => redirect("/files/"),
         "/account" if is_safe_method => account::get(connection, head).boxed().await,
+        deleted::PATH => deleted::handle(connection, head, body).boxed().await,
         sent::PATH => sent::handle(connection, head, body).boxed().await,
         _ => match (
             account_form,

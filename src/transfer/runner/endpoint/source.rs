@@ -22,6 +22,8 @@ use super::{
     decode_version, encode_version, fault, no_free_name, numbered,
 };
 use crate::copy::Content;
+use argosy_vfs::Keep;
+use argosy_vfs::archive::is_archived;
 
 /// Number of entries that are read from a folder at once.
 const LISTING_BATCH: usize = 1000;
@@ -173,6 +175,8 @@ impl SourcePath {
         let archive = match &self.disposal {
             Disposal::Keep | Disposal::Rename(_) => return None,
             Disposal::Delete => None,
+            // It counts against no quota.
+            Disposal::Archive(_, path) if is_archived(path) => None,
             Disposal::Archive(archive, path) => Some(StoragePath::new(&archive.storage().name, path)),
         };
 
@@ -327,14 +331,19 @@ impl SourcePath {
                     Err(changed) if changed.kind == FaultKind::Changed && self.version(aside).await?.is_none() => {
                         return Ok(());
                     }
-                    copied => copied?,
+                    copied => self.note_move(archive, &copied?),
                 }
             }
         }
 
+        let keep = if matches!(disposal, Disposal::Delete) {
+            Keep::IfHeld
+        } else {
+            Keep::Never
+        };
         let remove = || {
             let current = self.confirmed().map_or(parsed, |found| found.version);
-            endpoint.remove(&path, current, aside.is_none())
+            endpoint.remove_set_aside(&path, &self.path, current, aside.is_none(), keep)
         };
         let mut removed = remove().await;
 
@@ -451,8 +460,31 @@ impl SourcePath {
         Err(no_free_name())
     }
 
-    /// Copies a file to the archive. No record protects the copy, so a failure can leave two.
-    async fn copy_to(&self, content: &Content, endpoint: &Endpoint, target: &VirtualPath) -> Result<(), Fault> {
+    /// Copies this `version` of the file to `target`, unless an earlier attempt has.
+    pub async fn keep_copy(&self, version: &str, archive: &Endpoint, target: &VirtualPath) -> Result<(), Fault> {
+        if !archive.has_file(target).or_fault(archive).await? {
+            let content = self.content(argosy_delivery::Content { version, aside: None })?;
+            let _room = archive
+                .hold_quota(target, parse_version(version)?.size, false, None)
+                .or_fault(archive)
+                .await?;
+            self.copy_to(&content, archive, target).await?;
+        }
+
+        // Otherwise the event says where the source itself has gone.
+        if matches!(self.disposal, Disposal::Keep | Disposal::Delete) {
+            self.note_move(archive, target);
+        }
+        Ok(())
+    }
+
+    /// Copies a file to the archive, and returns its path there. No record protects the copy, so a failure can leave two.
+    async fn copy_to(
+        &self,
+        content: &Content,
+        endpoint: &Endpoint,
+        target: &VirtualPath,
+    ) -> Result<VirtualPath, Fault> {
         let spec = TransferDestination {
             overwrite: OverwriteRule::Rename,
             ..TransferDestination::new(
@@ -474,8 +506,7 @@ impl SourcePath {
             if !written.is_direct() {
                 archive.publish(&written).await?;
             }
-            self.note_move(endpoint, &written.path);
-            Ok::<_, Fault>(())
+            Ok::<_, Fault>(written.path)
         };
 
         let result = copy.await;

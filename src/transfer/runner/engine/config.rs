@@ -13,16 +13,18 @@ use argosy_model::path::VirtualPath;
 use argosy_util::crypto::short_hash;
 use argosy_util::error::Message;
 use argosy_vfs::Endpoint;
-use argosy_vfs::storages::archive;
 use tokio::sync::Semaphore;
 
 use super::TransferRun;
 use super::ledger::CopyAddress;
+use crate::endpoint::encode_version;
 use crate::endpoint::{Disposal, MAX_NAME_ATTEMPTS, numbered};
 use crate::schedule::{ScheduleContext, StateError};
 use crate::select::{NameContext, NameError, Namer, Selector, SelectorContext, SourceFile, resolve_name};
 use crate::tenants::TransferTenant;
 use crate::wakeups::Topic;
+use argosy_events::tracking::Tracking;
+use argosy_model::catalog::archive::{ArchiveEntry, ArchiveReason, day_of};
 
 /// A destination with its templates compiled.
 pub(super) struct Route {
@@ -98,7 +100,11 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     // A new configuration ends every back-off, so the settings and the tenants count only with what the transfer uses.
     let spec = transfer.spec.with_time_zone(view);
 
-    let archive = if spec.uses_default_archive() {
+    let is_pull = view
+        .storages
+        .get(spec.source.storage.name())
+        .is_some_and(|source| source.spec.is_remote());
+    let archive = if spec.uses_default_archive() || is_pull {
         spec.default_archive_base(view).map(|base| base.to_string())
     } else {
         None
@@ -336,25 +342,62 @@ impl Config {
     }
 
     /// Returns how `file` is moved to the archive of the transfer `name`.
-    pub(super) fn archive(&self, name: &Name, file: &SourceFile, now: UnixMillis) -> Result<Disposal, Fault> {
+    pub(super) fn archive(
+        &self,
+        view: &View,
+        file: &SourceFile,
+        tracking: Option<&Tracking>,
+        now: UnixMillis,
+    ) -> Result<Disposal, Fault> {
         if let Some(folder) = self.spec.archive_destination() {
             return self.move_to(&folder, file, now);
         }
         let missing = || {
-            Fault::new(
-                FaultKind::Failed,
-                Message::hinted("the default archive has no storage", "name a folder in `archive`"),
-            )
+            let message = Message::hinted("the default archive has no storage", "name a folder in `archive`");
+            Fault::new(FaultKind::Failed, message)
         };
-        let base = self.archive_base.as_ref().ok_or_else(missing)?;
-        let endpoint = self.endpoints.get(&base.storage).ok_or_else(missing)?;
-        // The folder is added afterwards, because the name of a transfer can look like a placeholder.
-        let root = TransferDestination::new(base.storage.clone().into(), VirtualPath::root());
-        let relative = self.target(&root, file, file.name(), NameContext::at(now))?;
-        let relative = relative.relative_to(&root.path).unwrap_or_default();
-        let folder = archive::folder(&base.path, name.as_str(), now).map_err(|error| name_fault(error.into()))?;
-        let target = resolve_name(&folder, relative).map_err(name_fault)?;
-        Ok(Disposal::Archive(endpoint.clone(), target))
+
+        let (endpoint, path) = self.archive_place(view, file, tracking, now)?.ok_or_else(missing)?;
+        if !endpoint.storage().spec.archive && endpoint.storage().name == *self.source_storage() {
+            return Ok(Disposal::Delete);
+        }
+        Ok(Disposal::Archive(endpoint, path))
+    }
+
+    /// Returns where the archive keeps `file` after its delivery, if the transfer has a storage for that. Each attempt on one
+    /// day gets the same path.
+    pub(super) fn archive_place(
+        &self,
+        view: &View,
+        file: &SourceFile,
+        tracking: Option<&Tracking>,
+        now: UnixMillis,
+    ) -> Result<Option<(Endpoint, VirtualPath)>, Fault> {
+        let Some(base) = self.archive_base.clone() else {
+            return Ok(None);
+        };
+        let Some(endpoint) = self.endpoints.get(&base.storage).cloned() else {
+            return Ok(None);
+        };
+
+        let original = StoragePath::new(self.source_storage(), &file.path);
+        let partner = view.partner_at(&original);
+        let partner = partner.or_else(|| Some(&**view.partners.get(self.spec.partner.as_ref()?.name())?));
+
+        let entry = ArchiveEntry {
+            base,
+            day: day_of(now),
+            owner: partner
+                .map(|partner| partner.id)
+                .or_else(|| view.archive_owner(&original)),
+            original,
+            tracking_id: tracking.map(|tracking| tracking.id.clone()),
+            serial: short_hash(encode_version(file.version).as_bytes()) as u32,
+            reason: ArchiveReason::Delivered,
+            account: None,
+        };
+        let location = entry.location().map_err(|error| name_fault(error.into()))?;
+        Ok(Some((endpoint, location.path)))
     }
 
     /// Returns how `file` is renamed. The name is numbered before `template` applies, so that it stays recognizable.

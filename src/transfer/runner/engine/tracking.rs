@@ -26,6 +26,7 @@ use super::queue::Work;
 use crate::endpoint::encode_version;
 use crate::endpoint::identity::file_attributes;
 use crate::select::{MAX_ARRIVAL_AGE, SourceFile};
+use argosy_model::catalog::archive::ArchiveEntry;
 
 /// How long after its announcement the ID of a file may become known. Its event may come from another node.
 const MAX_EVENT_DELAY: Duration = Duration::from_secs(3);
@@ -309,9 +310,10 @@ impl TransferRun {
         let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
         let is_readable = |copy: &&FileCopy| visible.as_ref().is_none_or(|view| view.is_in_tenant(&copy.location));
         let is_candidate = |copy: &&FileCopy| {
+            let original = ArchiveEntry::parse(&view, &copy.location).map(|entry| entry.original);
+            let name = original.as_ref().unwrap_or(&copy.location).path.file_name();
             copy.location == source.location
-                || copy.role != LocationRole::Delivered
-                    && (is_only_source || copy.location.path.file_name() == source.location.path.file_name())
+                || copy.role != LocationRole::Delivered && (is_only_source || name == source.location.path.file_name())
         };
         let copies: Vec<_> = file.copies.iter().filter(is_readable).filter(is_candidate).collect();
 
@@ -415,8 +417,7 @@ impl TransferRun {
 
         refuse(Message::hinted(
             "no copy of the file remains unchanged in the source or the archive",
-            "ask its sender for it, and keep files with `after: archive`, which needs a folder in `archive` for \
-             more than 14 days",
+            "ask its sender for it; `archive_period` says how long files are kept",
         ))
     }
 }

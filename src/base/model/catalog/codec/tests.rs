@@ -353,6 +353,7 @@ fn command() -> Command {
             decision: None,
             replay: None,
             file_requests: Vec::new(),
+            keeps_identities: false,
             keep_credentials: Default::default(),
             basis: None,
             applied: Vec::new(),

@@ -175,7 +175,7 @@ impl Deletion<'_> {
         for key in self.members(owner) {
             if key.kind == Kind::Transfer
                 && let Some(transfer) = self.before.transfers.get(&key.name)
-                && transfer.spec.uses_default_archive()
+                && (transfer.spec.uses_default_archive() || self.is_remote(transfer.spec.source.storage.name()))
                 && let Some(base) = transfer.spec.default_archive_base(self.before)
                 && self.storage_obstacle(&base).is_none()
             {
@@ -183,6 +183,11 @@ impl Deletion<'_> {
             }
         }
         archives
+    }
+
+    fn is_remote(self, storage: &Name) -> bool {
+        let storage = self.before.storages.get(storage);
+        storage.is_some_and(|storage| storage.spec.is_remote())
     }
 
     /// Returns why no job can change the files of `folder`.

@@ -150,6 +150,8 @@ pub enum Denial {
          tenant"
     )]
     As2ByOperator { partner: Name },
+    #[error("only an owner can change the legal holds of partner `{partner}`")]
+    HoldByOperator { partner: Name },
     #[error("a session cannot change its own second factor this way")]
     #[hint("use your profile in the console, or `argosy login --enroll-totp`")]
     OwnSecondFactor,
@@ -303,6 +305,9 @@ pub enum Violation {
     #[error("the files cannot be moved back to {folder}, because {by} uses that folder now")]
     #[hint("first delete that object, or give it another folder")]
     RestoredFolderTaken { folder: StoragePath, by: ObjectKey },
+    #[error("partner `{partner}` has a legal hold, so it cannot be deleted")]
+    #[hint("disable it instead, or lift the hold with `argosy partner hold lift`")]
+    LegalHold { partner: Name },
     #[error("no files of that deleted partner or account are kept")]
     #[hint("`argosy partner deleted` lists those that are")]
     NoKeptFiles,

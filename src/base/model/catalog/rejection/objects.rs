@@ -91,7 +91,7 @@ impl Denial {
                 Object(Kind::Administrator, administrator),
             ],
             Self::Restricted { key, target } => vec![object(key), object(target)],
-            Self::As2ByOperator { partner } => vec![Object(Kind::Partner, partner)],
+            Self::As2ByOperator { partner } | Self::HoldByOperator { partner } => vec![Object(Kind::Partner, partner)],
             Self::AdministratorBan { ban } => vec![Object(Kind::Ban, ban)],
             Self::EphemeralOfOthers { account }
             | Self::NotSelfService { account }
@@ -169,6 +169,7 @@ impl Violation {
             Self::BackupsMounted { schedule, key } => vec![Object(Kind::BackupSchedule, schedule), object(key)],
             Self::RemovalPending { key } => vec![object(key)],
             Self::FolderWithheld { key, folder } => vec![object(key), Folder(folder)],
+            Self::LegalHold { partner } => vec![Object(Kind::Partner, partner)],
             Self::RestoredFolderTaken { folder, by } => vec![Folder(folder), object(by)],
             Self::NestedHomes { outer, inner } => vec![Object(Kind::Account, outer), object(inner)],
             Self::ConfusableName { key, other } => vec![Object(key.kind, &mut key.name), Object(key.kind, other)],

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
+use crate::catalog::archive::LegalHold;
 use crate::catalog::folders::{FolderUse, Role, check_not_reserved};
 use crate::catalog::limits::{MAX_PARTNER_FOLDERS, MAX_TEXT_BYTES};
 use crate::catalog::{
@@ -12,7 +13,7 @@ use crate::catalog::{
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
-use crate::units::ByteSize;
+use crate::units::{ByteSize, TimeSpan};
 
 /// A company with which files are exchanged. The accounts, servers, keys and transfers that exist for it belong to it.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -49,6 +50,12 @@ pub struct Partner {
     /// Maximum number of files in its folders.
     #[schemars(extend("x-label" = "Quota (files)"))]
     pub quota_files: Option<u64>,
+    /// How long the archive keeps its files. By default, the setting of the cluster applies.
+    #[schemars(extend("x-min" = "1d", "x-max" = "36500d", "x-since" = 2, "x-label" = "Keep files in the archive for"))]
+    pub archive_period: Option<TimeSpan>,
+    /// The periods whose files are not erased, expired or evicted. Only an owner can change them.
+    #[schemars(length(max = 20), extend("x-flag" = false, "x-since" = 2))]
+    pub legal_holds: Vec<LegalHold>,
     /// The partners that may get its files, and whose files it may get. One of the two must name the other.
     #[default(AllowList::Only(Vec::new()))]
     #[schemars(length(max = 1000), extend("uniqueItems" = true))]
@@ -144,6 +151,18 @@ Examples:
         if let Some(as2) = &self.as2 {
             as2.validate(self.tenant.as_deref())
                 .map_err(|error| error.within("as2"))?;
+        }
+
+        for (index, hold) in self.legal_holds.iter().enumerate() {
+            if hold.reason.trim().is_empty() {
+                return Err(FieldError::new(format!("legal_holds[{index}].reason"), "is required"));
+            }
+            if hold.until.is_some() && hold.since >= hold.until {
+                return Err(FieldError::new(
+                    format!("legal_holds[{index}].until"),
+                    "must be after `since`",
+                ));
+            }
         }
 
         StorageFolder::validate_all(&self.folders)?;

@@ -46,6 +46,10 @@ pub struct Settings {
     #[default(TimeSpan::mins(5))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-label" = "Time for a sender to correct an upload"))]
     pub alert_delay: TimeSpan,
+    /// How long the archive keeps delivered, deleted and replaced files, unless their partner has a period of its own.
+    #[default(TimeSpan::days(14))]
+    #[schemars(extend("x-min" = "1d", "x-max" = "36500d", "x-since" = 2, "x-label" = "Keep files in the archive for"))]
+    pub archive_period: TimeSpan,
     /// A node rejects logins and file operations after this time without contact with a leader.
     #[schemars(extend("x-min" = "30s", "x-max" = "3650d", "x-label" = "Stop serving without a leader after"))]
     pub max_staleness: Option<TimeSpan>,

@@ -47,6 +47,10 @@ pub enum Cause {
     Infected,
     /// An upload or an AS2 message was refused.
     Refused,
+    /// A partner has deleted a file without downloading it.
+    Unread,
+    /// A storage ran out of space, so the archive gave up files early.
+    Evicted,
     /// A file is in the source of a transfer, but no transfer takes it.
     Unmatched,
     /// A file lacks its marker, or the other files of its batch.
@@ -97,6 +101,8 @@ impl Cause {
             Self::Misconfigured => "Partners that cannot exchange files",
             Self::Infected => "Infected uploads",
             Self::Refused => "Refused uploads",
+            Self::Unread => "Files that were deleted unread",
+            Self::Evicted => "Archives that had to give way",
             Self::Unmatched => "Files that no transfer takes",
             Self::Incomplete => "Files that wait for other files",
             Self::Interrupted => "Interrupted uploads",

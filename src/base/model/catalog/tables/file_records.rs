@@ -71,7 +71,7 @@ pub enum Stage {
     HandedOver { content: VirtualPath },
     /// It is stored under its name.
     Published { is_handed_over: bool },
-    /// Its sender has withdrawn or replaced it, and the content is about to be deleted.
+    /// Its sender has withdrawn or replaced it, and the content is about to be archived.
     Withdrawn { content: VirtualPath },
     /// The upload was never acknowledged, and the content is about to be archived.
     Unacknowledged { content: VirtualPath },

@@ -93,6 +93,22 @@ pub struct Removal {
     /// The rows that it and its accounts had, for a rollback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub past_use: Vec<(ObjectKey, PastUse)>,
+    /// A partner, its accounts and its transfers, which a rollback brings back as they were. One whose name has been used
+    /// again is no longer among them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub identities: Vec<Identity>,
+}
+
+/// What an object gets back when its deletion is undone. The records of a transfer stay where they are until then.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// The object.
+    pub key: ObjectKey,
+    /// Its ID.
+    pub id: ObjectId,
+    /// The day on which an account was last used, in days since 1970-01-01 UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_used: Option<u32>,
 }
 
 impl Row for Removal {
@@ -149,9 +165,23 @@ impl Removal {
             .join(self.id.to_string().as_bytes())
     }
 
-    /// Returns whether it concerns no folder and no archive.
+    /// Returns whether it keeps nothing.
     pub fn is_empty(&self) -> bool {
-        self.folders.is_empty() && self.archives.is_empty() && self.shared.is_empty()
+        self.folders.is_empty() && self.archives.is_empty() && self.shared.is_empty() && self.identities.is_empty()
+    }
+
+    /// Returns where the file that was at `location` is kept, if it has been moved aside.
+    fn kept_location(&self, location: &StoragePath) -> Option<StoragePath> {
+        let own_archive = format!("/{}/", crate::catalog::archive::owner_folder(Some(self.id)));
+        let is_archived = String::from_utf8_lossy(location.path.as_bytes()).contains(&own_archive);
+        if self.state != RemovalState::Kept || !is_archived && !self.locations().any(|own| location.is_within(own)) {
+            return None;
+        }
+
+        let bases = self.bases().into_iter().filter(|base| location.is_within(base));
+        let base = bases.max_by_key(|base| base.path.as_bytes().len())?;
+        let path = location.path.rebase(&base.path, &self.kept_in(&base.path).ok()?)?;
+        Some(StoragePath::new(&location.storage, &path))
     }
 }
 
@@ -171,6 +201,19 @@ impl Table<Removal, Arc<Removal>> {
     /// Returns the row of the partner `id`.
     pub fn of(&self, id: ObjectId) -> Option<&Arc<Removal>> {
         self.get(&Removal::key(id))
+    }
+
+    /// Returns where the file of a deleted partner or account is kept that was put at `location` at the time `since`.
+    pub fn kept_location(&self, location: &StoragePath, since: UnixMillis) -> Option<StoragePath> {
+        let later = self.values().filter(|removal| since <= removal.deleted_at);
+        let kept = later.filter_map(|removal| Some((removal.deleted_at, removal.kept_location(location)?)));
+        kept.min().map(|(_, kept)| kept)
+    }
+
+    /// Returns the jobs whose state is kept for an undo.
+    pub fn kept_jobs(&self) -> std::collections::BTreeSet<JobId> {
+        let identities = self.values().flat_map(|removal| &removal.identities);
+        identities.map(|identity| JobId::of_object(&identity.key)).collect()
     }
 
     /// Returns the rows whose kept files `transaction` deletes.
@@ -195,6 +238,10 @@ impl Table<Removal, Arc<Removal>> {
     pub(super) fn finish(&mut self, done: RemovalDone) -> Option<Change> {
         let mut removal = Removal::clone(self.of(done.id).filter(|removal| removal.state == done.state)?);
         removal.state = RemovalState::Kept;
+        // An undo needs the row even if no file is kept, or else a transfer would fetch every file again.
+        if done.state != RemovalState::Moving {
+            removal.identities.clear();
+        }
         if !done.has_kept_files {
             removal.folders.clear();
             removal.archives.clear();

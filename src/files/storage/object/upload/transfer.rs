@@ -31,8 +31,10 @@ use tokio::time::timeout;
 
 use super::buffer::part_size;
 use super::stream::lost;
+use crate::Loss;
 use crate::names::ContentName;
 use crate::object::ObjectBackend;
+use crate::object::archive::Keeping;
 use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, ListQuery, ObjectError, ObjectVersion};
 use crate::object::copy::{copied_parts, copy_request};
@@ -481,6 +483,9 @@ impl TransferBackend for ObjectBackend {
         }
 
         let target = client.key_of(to)?;
+        if how.is_unused {
+            client.keep_current(&request.caller, to).boxed().await?;
+        }
         if ContentName::parse(request.mounted.path.file_name().unwrap_or_default()).is_some() {
             return client.rename_content(&object, &target, how.is_unused).boxed().await;
         }
@@ -501,6 +506,11 @@ impl TransferBackend for ObjectBackend {
             return Ok(false);
         }
         client.keep_parent(&object.key).await?;
+
+        let location = request.mounted.clone().into();
+        if client.keep(&request.caller, &location, &object, Loss::Deleted).await? == Keeping::Changed {
+            return Ok(false);
+        }
         Ok(client.delete_if_unchanged(&object).await?)
     }
 
@@ -578,6 +588,9 @@ impl TransferBackend for ObjectBackend {
         let client = self.client().await?;
         let keys = client.temporary_keys(name);
         let target = client.key_of(&request.mounted)?;
+        if replace {
+            client.keep_current(&request.caller, &request.mounted).boxed().await?;
+        }
 
         if client.is_s3() {
             let condition = if replace { Condition::Any } else { Condition::Absent };

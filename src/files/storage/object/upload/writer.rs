@@ -13,6 +13,7 @@ use super::stream::{PartStream, data_error};
 use super::{KeyChange, Uploads};
 use crate::encrypted::HEADER_BYTES;
 use crate::limits::{FILL_BYTES, MAX_ATTEMPTS};
+use crate::object::archive::Keeping;
 use crate::object::client::{ObjectError, ObjectVersion};
 use crate::object::conditions::EarlyClaim;
 use crate::object::download::Reader;
@@ -455,7 +456,9 @@ impl Writer {
         let is_done = |current: &Option<Current>| is_own(current) && !is_coordinated;
 
         // A name that was free a moment ago probably still is, and the condition of the request verifies that.
-        let is_probably_free = !is_old && record.original.is_none() && precondition.is_none();
+        // Where the cluster enforces conditions, the request has none, and only a claim has kept the name free.
+        let is_guarded = !is_coordinated || claim.is_some();
+        let is_probably_free = is_guarded && !is_old && record.original.is_none() && precondition.is_none();
         let mut current = if is_probably_free {
             None
         } else {
@@ -488,6 +491,13 @@ impl Writer {
             };
             if !is_own(&current) {
                 replaced_size = existing.map(|existing| existing.size);
+
+                if let Some(existing) = existing {
+                    let kept = client.keep(&self.caller, &self.location, existing, crate::Loss::Replaced);
+                    if kept.await? == Keeping::Changed {
+                        client.keep_current(&self.caller, &self.location.mounted).await?;
+                    }
+                }
             }
 
             attempts += 1;

@@ -15,6 +15,7 @@ use super::{
     FolderId, MODE_MASK, Stage, StagedUpload, State, Target, fstat, map_errno, partial, replace_lock, split, stat_at,
 };
 use crate::posix::PosixSettings;
+use crate::posix::archive::Doomed;
 use crate::posix::resolve::OpContext;
 use crate::posix::sys::{FaultPoint, Metadata, rename_no_replace, stat_uncached, to_mode, xattr};
 use crate::types::Mark;
@@ -149,6 +150,14 @@ impl StagedUpload {
             super::original::forget(&self.file);
         }
 
+        let doomed = replaces.then_some(replaced.as_ref()).flatten().map(|replaced| Doomed {
+            location: &state.location,
+            folder: &folder,
+            name,
+            attributes: &replaced.attributes,
+        });
+        let kept = context.keep_replaced(doomed)?;
+
         let written = self.attributes()?;
         if self.leaves_mark() {
             self.check_not_taken_over(state)?;
@@ -166,7 +175,7 @@ impl StagedUpload {
             super::resume_record::forget(&self.folder, state.name.target)?;
         }
         match renamed {
-            Ok(()) => {}
+            Ok(()) => kept.confirm(),
             Err(Errno::NOENT) if stat_at(&self.folder, &staged_name).is_err() => return Err(StorageError::TakenOver),
             Err(errno) => return Err(map_errno("publishing the upload", errno)),
         }

@@ -24,6 +24,7 @@ use super::takeover::Copier;
 use super::{Stage, StagedUpload, State, fstat, map_errno};
 use crate::limits::MAX_REWRITE_GAP_BYTES;
 use crate::posix::PosixSettings;
+use crate::posix::archive::{KeptOnce, is_removed};
 use crate::posix::resolve::{OpContext, ResolvedPath};
 use crate::posix::sys::{self, FaultPoint, Root, check_reserve};
 use crate::{AttributeChange, Attributes, FileState, FileType, Observation, OpenOptions, Rewrite, StorageError};
@@ -41,6 +42,7 @@ pub(super) struct OpenRewrite {
     is_edit: AtomicBool,
     /// The mode and the times that have not been applied to the original.
     deferred: Mutex<AttributeChange>,
+    original_kept: KeptOnce,
 }
 
 /// A size that the client has set before it has written that much.
@@ -83,7 +85,7 @@ impl OpenRewrite {
     /// Switches to the file at the target if the original has been replaced. Its writes have been acknowledged, because
     /// they could have been a replacement too.
     fn follow_replacement(&self, context: &OpContext, state: &State) -> Result<(), StorageError> {
-        if read_attributes(self.original())?.links > 0 {
+        if !is_removed(&read_attributes(self.original())?) {
             return Ok(());
         }
         // Do not follow the replacement on an encrypted storage, where a migration may have replaced the original with
@@ -131,6 +133,7 @@ impl StagedUpload {
             progress: Mutex::default(),
             is_edit: AtomicBool::new(false),
             deferred: Mutex::default(),
+            original_kept: KeptOnce::default(),
         };
         Self::create_with(context, resolved, attributes.mode, false, Some(rewrite))
     }
@@ -154,6 +157,11 @@ impl StagedUpload {
     /// Returns whether this is a rewrite that has become an edit.
     pub(crate) fn is_edit(&self) -> bool {
         self.edit().is_some()
+    }
+
+    /// Returns whether the original is in the archive, if this started as a rewrite.
+    pub(crate) fn original_kept(&self) -> Option<&KeptOnce> {
+        Some(&self.rewrite.as_ref()?.original_kept)
     }
 
     /// Returns the existing files that are open because this started as a rewrite.
@@ -369,6 +377,14 @@ impl StagedUpload {
         context.posix.faults.check(FaultPoint::Write)?;
 
         let deferred = rewrite.deferred_change();
+        let ranges = self.written_ranges().to_vec();
+        let cut = if rewrite.is_shrinking() { deferred.size } else { None };
+        for range in ranges.iter().cloned().chain(cut.map(|size| size..u64::MAX)) {
+            rewrite
+                .original_kept
+                .ensure(context, &state.location, original, range)?;
+        }
+
         // A size that was to extend the file must not cut off what other connections have written since.
         if let Some(size) = deferred.size
             && (rewrite.is_shrinking() || size > current_size)
@@ -379,7 +395,6 @@ impl StagedUpload {
         }
         let pool = context.posix.pool(storage);
         let mut copier = Copier::default();
-        let ranges = self.written_ranges().to_vec();
         for mut range in ranges {
             while !range.is_empty() {
                 let Some(copied) = NonZeroU64::new(copier.step(context, (&*self.file, original), &range)?) else {

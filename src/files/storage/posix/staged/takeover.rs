@@ -357,7 +357,7 @@ fn copy(
 
 /// Copies a staged file incrementally, through a buffer if the kernel cannot do it.
 #[derive(Default)]
-pub(super) struct Copier {
+pub(crate) struct Copier {
     kernel_copy_failed: bool,
     buffer: Vec<u8>,
 }
@@ -365,7 +365,7 @@ pub(super) struct Copier {
 impl Copier {
     /// Copies at most [`COPY_STEP_BYTES`] from the start of `range` in `old` to the same offset in `new`. Returns the
     /// number of bytes, which is 0 at the end of `old`.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         context: &OpContext,
         (old, new): (&OwnedFd, &OwnedFd),

@@ -126,6 +126,7 @@ impl RecordLayer {
             replaces: false,
         };
         let caller = Caller {
+            archiver: None,
             owner: request.caller.owner.clone(),
             client: None,
             policy: Arc::new(policy),

@@ -527,7 +527,12 @@ async fn rewritten_file_keeps_its_version() {
     // A transfer removes the version that it has listed, and a conditional upload replaces the one that it has seen.
     let stored = fixture.read_file("a").unwrap();
     endpoint
-        .remove(&path("/alice/a"), FileVersion::of(&listed.attributes), true)
+        .remove(
+            &path("/alice/a"),
+            FileVersion::of(&listed.attributes),
+            true,
+            crate::Keep::Never,
+        )
         .await
         .unwrap();
     assert_eq!(fixture.read_file("a"), None);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use argosy_model::catalog::Operation;
+use argosy_model::catalog::archive::ArchiveReason;
 use argosy_model::clock::UnixMillis;
 use argosy_node::ClusterHandle;
-use argosy_storage::names::ARCHIVE_FOLDER;
 use argosy_util::crypto::short_hash;
 
 use super::inbox::Inbox;
@@ -146,7 +146,10 @@ async fn record_ends_when_a_job_takes_the_file() {
     let file = path("/alice/a");
     let endpoint = inbox.endpoint();
     let version = FileVersion::of(&endpoint.caller().attributes(&file).await.unwrap());
-    assert_eq!(endpoint.remove(&file, version, true).await, Ok(true));
+    assert_eq!(
+        endpoint.remove(&file, version, true, crate::Keep::Never).await,
+        Ok(true)
+    );
 
     assert!(inbox.stored_names().is_empty());
     while record_count(&inbox) > 0 {
@@ -278,13 +281,7 @@ async fn content_that_was_never_acknowledged_is_archived() {
 
     inbox.wait(600).await;
     assert_eq!(inbox.stored_names(), ["earlier"]);
-
-    let only_entry = |folder| std::fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
-    let day = only_entry(inbox.fixture.root().join(ARCHIVE_FOLDER));
-    assert_eq!(
-        std::fs::read(only_entry(day.join("unacknowledged-uploads"))).unwrap(),
-        b"order"
-    );
+    assert_eq!(inbox.fixture.archived(), [(ArchiveReason::Refused, b"order".to_vec())]);
 }
 
 #[tokio::test]

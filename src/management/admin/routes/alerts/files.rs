@@ -25,10 +25,18 @@ use crate::security::tenants::redact_file;
 pub(crate) fn present(call: &Call, files: &mut [TrackedFile]) {
     let reader = super::reader(call);
     let explainer = Explainer::new(&reader, call.node.clock.now());
+    let removals = &call.node.view().operational.removals;
 
     for file in files {
         redact_file(&call.caller, &reader.view, file);
         file.explanation = explainer.explain(file);
+
+        // The files of a deleted partner have been moved aside without an event for each.
+        for copy in &mut file.copies {
+            if let Some(kept) = removals.kept_location(&copy.location, copy.since) {
+                copy.location = kept;
+            }
+        }
     }
 }
 

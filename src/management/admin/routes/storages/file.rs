@@ -42,13 +42,13 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn admin_files(api: &AdminApi) -> Result<&AdminFiles, Problem> {
+pub(super) fn admin_files(api: &AdminApi) -> Result<&AdminFiles, Problem> {
     let missing = || Problem::failed("this node serves no files");
     api.admin_files.as_ref().ok_or_else(missing)
 }
 
 /// Starts the description of a request about the file at `location`, which is to be moved if there is a `target`.
-fn describe(call: &Call, location: StoragePath, target: Option<StoragePath>) -> HandledFile {
+pub(super) fn describe(call: &Call, location: StoragePath, target: Option<StoragePath>) -> HandledFile {
     let view = call.node.view();
     let tenant = view.tenant_at(&location);
     let stays_in_tenant = target.as_ref().is_none_or(|target| view.tenant_at(target) == tenant);
@@ -64,13 +64,18 @@ fn describe(call: &Call, location: StoragePath, target: Option<StoragePath>) -> 
     file
 }
 
-fn check(api: &AdminApi, caller: &Caller, file: &StoragePath, access: FileAccess<'_>) -> Result<(), Problem> {
+pub(super) fn check(
+    api: &AdminApi,
+    caller: &Caller,
+    file: &StoragePath,
+    access: FileAccess<'_>,
+) -> Result<(), Problem> {
     files::check(&api.node.view(), &caller.actor, &caller.rights, file, access)
         .map_err(|refusal| Problem::from_error(ProblemCode::Forbidden, &refusal))
 }
 
 /// Authorizes `access` to `file` against the latest committed state.
-async fn authorize(call: &Call, file: &HandledFile, access: FileAccess<'_>) -> Result<(), Problem> {
+pub(super) async fn authorize(call: &Call, file: &HandledFile, access: FileAccess<'_>) -> Result<(), Problem> {
     call.confirm_role().await?;
 
     let view = call.view();
@@ -81,7 +86,7 @@ async fn authorize(call: &Call, file: &HandledFile, access: FileAccess<'_>) -> R
 }
 
 /// Converts the failure to `verb` the file at `location`.
-fn to_problem(verb: &str, location: &StoragePath, error: &VfsError) -> Problem {
+pub(super) fn to_problem(verb: &str, location: &StoragePath, error: &VfsError) -> Problem {
     let code = match error {
         VfsError::NotFound | VfsError::NotFolder => ProblemCode::NotFound,
         VfsError::Exists => ProblemCode::PreconditionFailed,
@@ -99,7 +104,7 @@ fn to_problem(verb: &str, location: &StoragePath, error: &VfsError) -> Problem {
 }
 
 /// Records the event that `to_event` makes of a request and its `result`, and returns that result.
-async fn record<T>(
+pub(super) async fn record<T>(
     call: &Call,
     file: &HandledFile,
     result: Result<T, Problem>,
@@ -116,7 +121,7 @@ async fn record<T>(
     Ok(value)
 }
 
-fn changed(call: &Call, file: HandledFile) -> ChangedFile {
+pub(super) fn changed(call: &Call, file: HandledFile) -> ChangedFile {
     let view = call.view();
     let location = file.final_location();
     let pending = file.pending.into_iter().map(|next| next.transfer);
@@ -245,13 +250,19 @@ async fn download(call: Call, DownloadFile { name, file }: DownloadFile) -> Resu
     })
     .await?;
 
-    let file_name = windows::sanitize(location.path.file_name().unwrap_or_default());
+    let file_name = location.path.file_name().unwrap_or_default().to_vec();
+    Ok(attachment(&call, location, &file_name, content))
+}
+
+/// Returns the response that sends `content`, which is that of the file at `location`.
+pub(super) fn attachment(call: &Call, location: StoragePath, file_name: &[u8], content: ByteStream) -> Response {
+    let file_name = windows::sanitize(file_name);
     let disposition = format!("attachment; filename*=UTF-8''{}", percent::encode_bytes(&file_name));
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_DISPOSITION, disposition),
     ];
-    Ok((headers, send(limit(&call, location, content))).into_response())
+    (headers, send(limit(call, location, content))).into_response()
 }
 
 async fn upload(

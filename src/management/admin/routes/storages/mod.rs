@@ -1,5 +1,6 @@
-//! The contents, encryption and quotas of storages.
+//! The contents, archives, encryption and quotas of storages.
 
+mod archive;
 mod encryption;
 mod file;
 mod quota;
@@ -8,6 +9,12 @@ pub(super) mod storage;
 use crate::request::dispatch::Route;
 
 pub(super) fn routes() -> Vec<Route> {
-    let subjects = [encryption::routes, file::routes, quota::routes, storage::routes];
+    let subjects = [
+        archive::routes,
+        encryption::routes,
+        file::routes,
+        quota::routes,
+        storage::routes,
+    ];
     subjects.iter().flat_map(|routes| routes()).collect()
 }

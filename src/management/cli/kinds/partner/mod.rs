@@ -3,6 +3,7 @@
 mod contacts;
 mod create;
 mod delete;
+mod hold;
 mod show;
 mod test;
 
@@ -55,6 +56,9 @@ pub enum PartnerCommand {
     /// The test runs on the node that you are connected to, and fails if one of its checks does. It writes and removes a
     /// hidden file on the partner's server, and sends the file argosy-test.txt over AS2.
     Test(test::TestArgs),
+    /// Place and lift legal holds on a partner's files
+    #[command(subcommand)]
+    Hold(hold::HoldCommand),
     /// Print what the partner needs to know: addresses, folders and our keys
     Sheet(create::SheetArgs),
     /// Stop delivering to a partner and connecting to its server
@@ -77,6 +81,7 @@ impl Run for PartnerCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::Removal(command) => command.run(context).await,
+            Self::Hold(command) => command.run(context).await,
             Self::Sheet(args) => args.run(context).await,
             Self::Test(args) => args.run(context).await,
             Self::Pause { target, end } => {

@@ -62,7 +62,7 @@ pub struct TransferArgs<const REQUIRED: bool> {
     #[arg(long, value_name = "RULE", value_parser = ["hold", "resend", "assume-delivered"])]
     in_doubt: Option<String>,
     /// What happens to a source file once every destination has it; a new transfer keeps and remembers it. To move files, use
-    /// `archive`, which keeps them in a hidden folder for 14 days so that they can be sent again
+    /// `archive`, which keeps them in the archive so that they can be sent again
     #[arg(long, value_name = "ACTION", value_parser = ["keep", "delete", "archive", "rename"])]
     after: Option<String>,
     /// Move source files to this folder afterwards, where they stay, or `default` for the hidden one; implies `--after archive`

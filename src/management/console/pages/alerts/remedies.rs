@@ -185,7 +185,11 @@ fn ranked(explanation: &Explanation, button_of: impl Fn(&Remedy) -> Option<Butto
 /// Returns whether a remedy applies to one file at a time.
 fn needs_file(explanation: &Explanation, remedy: &Remedy) -> bool {
     match remedy.action {
-        RemedyAction::Skip | RemedyAction::Rename | RemedyAction::Delete | RemedyAction::Release => true,
+        RemedyAction::Skip
+        | RemedyAction::Rename
+        | RemedyAction::Delete
+        | RemedyAction::Release
+        | RemedyAction::Restore => true,
         RemedyAction::Retry => explanation.cause == Some(Cause::InDoubt),
         _ => false,
     }
@@ -282,6 +286,7 @@ fn on_file(ctx: &Context, explanation: &Explanation, remedy: &Remedy, file: &Ale
     let button = match remedy.action {
         RemedyAction::Rename => open("rename"),
         RemedyAction::Delete => open("delete"),
+        RemedyAction::Restore => Button::form(ctx, label, "/console/archive/unread".to_owned()).with("path", location),
         RemedyAction::Retry if explanation.cause == Some(Cause::InDoubt) => change("retry-files").asking(format!(
             "The recipient may already have {name}, so ask them first. Send it again?"
         )),

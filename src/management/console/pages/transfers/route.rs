@@ -1,7 +1,7 @@
 //! Describes the route of a transfer in words: its source, its steps and its destinations.
 
 use argosy_api::transfers::TransferReport;
-use argosy_model::catalog::{ARCHIVE_DAYS, AfterDelivery, Step, Storage, Transfer, TransferDestination};
+use argosy_model::catalog::{AfterDelivery, Step, Storage, Transfer, TransferDestination};
 
 use crate::html::text;
 use crate::places::{Labels, Places};
@@ -122,7 +122,7 @@ pub fn afterwards(transfer: &Transfer) -> String {
         AfterDelivery::Keep => "kept".to_owned(),
         AfterDelivery::Delete => "deleted".to_owned(),
         AfterDelivery::Rename => "renamed".to_owned(),
-        AfterDelivery::Archive if transfer.uses_default_archive() => format!("archived for {ARCHIVE_DAYS} days"),
+        AfterDelivery::Archive if transfer.uses_default_archive() => "kept in the archive".to_owned(),
         AfterDelivery::Archive => "archived".to_owned(),
     }
 }

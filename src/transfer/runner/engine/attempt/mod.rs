@@ -99,7 +99,7 @@ impl<'a> Attempt<'a> {
             None => Subject::File,
         };
 
-        let disposal = source::disposal(run, config, &subject, &file);
+        let disposal = source::disposal(run, config, &subject, &file, &details);
         let action = disposal.clone().unwrap_or(Disposal::Keep);
         let mut source = SourcePath::new(run.endpoints.clone(), endpoint, details.path.clone(), action);
         source.set_rejection(source::rejection(run, config, &subject, &file));

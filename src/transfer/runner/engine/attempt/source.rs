@@ -32,6 +32,7 @@ use crate::engine::TransferRun;
 use crate::engine::config::Config;
 use crate::engine::ledger::{CopyAddress, FileDetails};
 use crate::select::SourceFile;
+use argosy_model::catalog::TransferMode;
 
 /// Returns what happens to the source after its delivery.
 pub(super) fn disposal(
@@ -39,6 +40,7 @@ pub(super) fn disposal(
     config: &Config,
     subject: &Subject,
     file: &SourceFile,
+    details: &FileDetails,
 ) -> Result<Disposal, Fault> {
     if !matches!(subject, Subject::File) {
         return Ok(Disposal::Keep);
@@ -47,7 +49,7 @@ pub(super) fn disposal(
     match (config.spec.after, &config.spec.rename) {
         (AfterDelivery::Keep, _) | (AfterDelivery::Rename, None) => Ok(Disposal::Keep),
         (AfterDelivery::Delete, _) => Ok(Disposal::Delete),
-        (AfterDelivery::Archive, _) => config.archive(&run.name, file, now),
+        (AfterDelivery::Archive, _) => config.archive(&(run.node.views)(), file, details.tracking.as_ref(), now),
         (AfterDelivery::Rename, Some(template)) => config.rename(template, file, now),
     }
 }
@@ -124,6 +126,30 @@ impl Attempt<'_> {
             .run_script(&source, script, delivered, chunks)
             .await;
         result.map_err(step_fault)
+    }
+
+    /// Keeps a copy of a file from a remote server, unless `disposal` brings it to one of our storages anyway.
+    async fn archive_pulled(&self, disposal: &Disposal) -> Result<(), Fault> {
+        let is_brought = matches!(disposal, Disposal::Archive(archive, _) if !archive.is_remote());
+        let is_delivery = self.is_file() && self.config.spec.mode == TransferMode::Deliver;
+        if !self.source.endpoint().is_remote() || !is_delivery || is_brought {
+            return Ok(());
+        }
+
+        let view = (self.run.node.views)();
+        let now = self.run.node.clock.now();
+        match self
+            .config
+            .archive_place(&view, &self.file, self.tracking.as_ref(), now)?
+        {
+            Some((archive, path)) if archive.storage().spec.archive => {
+                self.slot.take().await?;
+                self.source
+                    .keep_copy(&encode_version(self.file.version), &archive, &path)
+                    .await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the version of the batch. It lasts while the batch is open and can still be delivered.
@@ -212,7 +238,11 @@ impl Source for Attempt<'_> {
             }
             self.record.note_script_run();
         }
-        self.disposal.as_ref().map_err(Fault::clone)?;
+        let disposal = self.disposal.as_ref().map_err(Fault::clone)?;
+        // Every destination has the file, so a copy that fails must not hold it up.
+        if let Err(fault) = self.archive_pulled(disposal).boxed().await {
+            tracing::warn!(error = %fault.message, path = %self.file.path, "failed to keep a pulled file in the archive");
+        }
         self.source.after_delivery().boxed().await
     }
 

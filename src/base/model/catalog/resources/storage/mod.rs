@@ -46,6 +46,11 @@ pub struct Storage {
     /// Store names that mean something else on Windows: with a colon or a backslash, with a final dot or space, or those
     /// of devices such as NUL. By default clients cannot create them, and transfers percent-encode them.
     pub allow_unsafe_names: bool,
+    /// Keep delivered, deleted and replaced files in the archive. Without it they are destroyed at once, unless the bucket
+    /// has versioning. A remote storage has no archive.
+    #[default(true)]
+    #[schemars(extend("x-since" = 2))]
+    pub archive: bool,
     /// A node is not ready while the storage has failed on it and is healthy on another node. Off by default for the
     /// types `sftp`, `ftp`, `smb`, `webdav` and `http`.
     #[default(true)]

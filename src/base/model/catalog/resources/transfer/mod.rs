@@ -35,9 +35,6 @@ use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
 
-/// The number of days for which the default archive keeps a file, after the day on which it was archived.
-pub const ARCHIVE_DAYS: i16 = 14;
-
 /// Delivers the files of a folder to other folders, on one node at a time. Any storage can be at either end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -93,7 +90,7 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(extend("x-label" = "After delivery"))]
     pub after: AfterDelivery,
-    /// The folder for `after: archive`, in which files stay. By default, they go to a hidden folder for 14 days.
+    /// The folder for `after: archive`, in which files stay. By default, they go to the archive, in which they expire.
     #[serde(default)]
     #[schemars(extend("x-flag" = false))]
     pub archive: Option<TransferArchive>,

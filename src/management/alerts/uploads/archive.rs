@@ -1,0 +1,41 @@
+//! Finds the events of the archive that a person must know of: files that were deleted unread, and early removals.
+
+use std::sync::Arc;
+
+use argosy_audit::{AuditIndex, Search, SearchError};
+use argosy_events::filter::Filter;
+use argosy_events::{Event, EventType};
+use argosy_model::clock::UnixMillis;
+
+/// Maximum number of events of each type that are read.
+const MAX_EVENTS: usize = 1000;
+
+/// Returns the latest of those events `since` a time, each with its time.
+pub(super) async fn search(
+    index: &Arc<AuditIndex>,
+    since: UnixMillis,
+) -> Result<Vec<(UnixMillis, Event)>, SearchError> {
+    let mut events = Vec::new();
+    for event_type in [
+        EventType::File(argosy_events::FileVerb::DeletedUnread),
+        EventType::ArchiveEvicted,
+    ] {
+        let mut filter = Filter::default();
+        filter.since = Some(since);
+        filter.set_types(&[event_type]);
+
+        let search = Search {
+            filter,
+            oldest_first: false,
+            after: None,
+            limit: MAX_EVENTS,
+        };
+        let records = index.search(search).await?.events;
+        events.extend(
+            records
+                .iter()
+                .filter_map(|record| Some((record.time()?, record.decode()?.event))),
+        );
+    }
+    Ok(events)
+}
