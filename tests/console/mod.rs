@@ -6,6 +6,7 @@ mod accounts;
 // Activity.
 mod activity;
 mod alerts;
+mod archive;
 mod files;
 mod jobs_lists;
 mod jobs_transfer;
@@ -68,7 +69,7 @@ fn create_on_socket(cluster: &Cluster, name: &str, flags: &str) {
 }
 
 /// A client of the console without a browser. It follows no redirects.
-struct Client {
+pub struct Client {
     api: AdminClient,
     /// The value of the `Cookie` header.
     cookie: String,
@@ -76,7 +77,7 @@ struct Client {
 
 impl Client {
     /// Signs in at the first node as a new administrator with `role`.
-    fn sign_in(cluster: &Cluster, role: &str) -> Self {
+    pub fn sign_in(cluster: &Cluster, role: &str) -> Self {
         Self::sign_in_as(cluster, &create_administrator(cluster, role))
     }
 
@@ -93,7 +94,7 @@ impl Client {
     }
 
     /// Submits a form as a page of the console would.
-    fn post(&self, path: &str, fields: &[(&str, &str)]) -> ApiResponse {
+    pub fn post(&self, path: &str, fields: &[(&str, &str)]) -> ApiResponse {
         let encode = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
         let fields = fields
             .iter()

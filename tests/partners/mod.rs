@@ -1,6 +1,7 @@
 //! Partners, from onboarding to removal.
 
 mod alerts;
+mod archive;
 mod create;
 mod delete;
 pub mod lifecycle;

@@ -1,5 +1,6 @@
 //! Object storage, quotas and scanning.
 
+mod archive;
 mod bucket_admin;
 mod bucket_clients;
 mod bucket_cluster;

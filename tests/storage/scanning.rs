@@ -24,7 +24,7 @@ pub fn eicar() -> String {
 
 /// A scanner's server on its own address.
 pub struct Server {
-    address: Ipv4Addr,
+    pub address: Ipv4Addr,
     process: Process,
     folder: tempfile::TempDir,
 }

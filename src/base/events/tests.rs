@@ -185,6 +185,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         (34, "file-arrived", operation(FileVerb::Arrived)),
         (35, "file-edited", operation(FileVerb::Edited)),
         (38, "file-moved", operation(FileVerb::Moved)),
+        (39, "file-deleted-unread", operation(FileVerb::DeletedUnread)),
         (
             36,
             "failures-summarized",
@@ -969,6 +970,10 @@ fn admin_file_events() -> Vec<(u32, &'static str, Event)> {
         (492, "admin-file-deleted", Event::AdminFileDeleted { request: request(), file: file() }),
         (493, "admin-file-downloaded", Event::AdminFileDownloaded { request: request(), file: file() }),
         (494, "admin-file-uploaded", Event::AdminFileUploaded { request: request(), file: file() }),
+        (497, "admin-file-restored", Event::AdminFileRestored { request: request(), file: file() }),
+        (498, "admin-file-erased", Event::AdminFileErased { request: request(), file: file() }),
+        (500, "archive-expired", Event::ArchiveExpired { storage: name(), path: VirtualPath::root(), files: 1 }),
+        (501, "archive-evicted", Event::ArchiveEvicted { storage: name(), files: 2, only_copies: 1, bytes: 9 }),
     ]
 }
 

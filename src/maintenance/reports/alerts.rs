@@ -323,7 +323,7 @@ impl Wording<'_> {
     }
 
     fn restore(&self) -> Remedy {
-        let arguments = format!("file restore {} --reason unread", self.file_argument());
+        let arguments = format!("file restore {} --was unread", self.file_argument());
         self.remedy(RemedyAction::Restore, "Put the file back", arguments)
     }
 

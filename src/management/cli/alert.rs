@@ -36,6 +36,8 @@ const CAUSES: &[&str] = &[
     "paused",
     "manual",
     "uncollected",
+    "unread",
+    "evicted",
 ];
 
 const STATES: &[&str] = &["open", "waiting", "dismissed"];

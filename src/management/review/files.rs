@@ -11,7 +11,7 @@ use crate::report::Report;
 
 fn list_folders(removal: &Removal) -> String {
     let folders = Vec::from_iter(removal.locations().map(StoragePath::to_string));
-    let archives = (!removal.archives.is_empty()).then_some("the default archive");
+    let archives = (!removal.archives.is_empty()).then_some("its files in the archive");
     enumerate(folders.iter().map(String::as_str).chain(archives))
 }
 

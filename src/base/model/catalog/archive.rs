@@ -86,6 +86,7 @@ impl std::fmt::Display for ArchiveReason {
 /// Keeps the files of a period from being erased, expired or evicted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[schemars(extend("required" = ["reason"]))]
 pub struct LegalHold {
     /// Why the files are held, such as the number of a case.
     #[schemars(length(min = 1, max = 200))]

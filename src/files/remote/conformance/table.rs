@@ -21,8 +21,8 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ),
     ("Monitor", "observe"),
     ("TransferBackend", "end_backoff"),
-    // No session can reach this, and a job passes every check.
-    ("Backend", "digest_folders"),
+    // No session can reach these, and a job passes every check.
+    ("Backend", "digest_folders room"),
     // These concern only the caller's own mounts and staged data.
     ("Backend", "stat_mount_folders trim_partials has_resumable remove_mark"),
     (

@@ -199,7 +199,7 @@ impl Inner {
         let folder = refusal.folder.path;
         Err(if amount.fits(refusal.limit) || amount.fits(whole.amount()) {
             VfsError::QuotaExceeded(Message::hinted(
-                format!("{folder} may hold {limit}, including any default archive in it"),
+                format!("{folder} may hold {limit}"),
                 "delete files to make room, or raise the limit",
             ))
         } else {

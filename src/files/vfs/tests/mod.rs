@@ -3,6 +3,7 @@
 //! Each row of the upload table in the design has a test named after it.
 
 mod access;
+mod archive;
 mod attributes;
 mod edits;
 mod events;

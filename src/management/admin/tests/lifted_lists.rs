@@ -149,7 +149,9 @@ fn plain_lists(kind: Kind) -> &'static str {
             "allow allowed_folders credential_types deny grants group_mappings groups pinned_certificates scopes \
              servers"
         }
-        Kind::Partner => "certificates contacts folders gateways our_accounts pinned_certificates receipt_urls",
+        Kind::Partner => {
+            "certificates contacts folders gateways legal_holds our_accounts pinned_certificates receipt_urls"
+        }
         Kind::ReportSchedule => "to",
         Kind::Script => "writable_storages",
         Kind::Service => {

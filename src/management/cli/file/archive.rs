@@ -59,7 +59,7 @@ pub struct Selection {
     partner: Option<Name>,
     /// Only files that are there for these reasons, comma-separated
     #[arg(long, value_name = "REASONS", value_delimiter = ',', ignore_case = true, value_parser = parse::one_of::<ArchiveReason>(REASONS))]
-    reason: Vec<ArchiveReason>,
+    was: Vec<ArchiveReason>,
     /// Only files whose name contains this text or matches this glob
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
@@ -123,7 +123,7 @@ impl Selection {
         Self {
             file: Some(file),
             partner: None,
-            reason: Vec::new(),
+            was: Vec::new(),
             name: None,
             period: PeriodArgs {
                 since: None,
@@ -135,7 +135,7 @@ impl Selection {
     /// Returns the tracking ID, if that is all that was given.
     fn only_id(&self) -> Option<&String> {
         let PeriodArgs { since, until } = &self.period;
-        let has_filter = self.partner.is_some() || !self.reason.is_empty() || since.is_some() || until.is_some();
+        let has_filter = self.partner.is_some() || !self.was.is_empty() || since.is_some() || until.is_some();
         match &self.file {
             Some(FileRef::Id(id)) if !has_filter && self.name.is_none() => Some(id),
             _ => None,
@@ -148,7 +148,7 @@ impl Selection {
             partner: self.partner,
             path: None,
             name: self.name,
-            reason: self.reason,
+            reason: self.was,
         };
         match self.file {
             Some(FileRef::Id(_)) if filter.name.is_some() => {

@@ -17,7 +17,7 @@ use crate::tests::fixture::{Fixture, User, account, grant, mount, name, path};
 use crate::{Departure, Endpoint, Handover, VfsHooks};
 
 /// `alice` and `bob` can only write, to the same folder. A transfer with the default times takes its files, except `*.log`.
-pub(super) struct Inbox {
+pub(in crate::tests) struct Inbox {
     pub fixture: Fixture,
     /// The cluster as node 1 sees it.
     pub cluster: Arc<FakeCluster>,

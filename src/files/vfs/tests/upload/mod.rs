@@ -3,7 +3,7 @@
 mod conditions;
 mod handles;
 mod handover;
-mod inbox;
+pub(super) mod inbox;
 mod inspection;
 mod mixed;
 mod partial;

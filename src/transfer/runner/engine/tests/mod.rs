@@ -412,7 +412,11 @@ async fn default_archive_is_on_our_storage_and_is_not_taken_again() {
         fixture.write("files/a", "1");
         let (run, _work) = fixture.start();
         assert_eq!(run_once(&run).await.files, 1, "{storage}");
-        assert_eq!(fixture.read("files/.argosy-archive/2127-01-31/t"), ["a=1"]);
+        let kept = fixture.read(&format!("files/.argosy-archive/2127-01-31/@-/{storage}{source}"));
+        assert!(
+            matches!(&kept[..], [file] if file.ends_with(".delivered.-.a=1")),
+            "{kept:?}"
+        );
         clock.set(UnixMillis(clock.now().0 + 1000));
         assert_eq!(run_once(&run).await.files, 0, "{storage}");
         assert_eq!(fixture.read(&format!("{destination}/out")), ["a=1"]);

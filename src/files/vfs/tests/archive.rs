@@ -1,0 +1,151 @@
+//! Tests of what the archive keeps, and of how it gives way on a full disk.
+
+use std::process::Command;
+
+use argosy_model::catalog::archive::ArchiveReason::{self, Deleted, Delivered, Replaced, Withdrawn};
+
+use super::fixture::{Fixture, User, account, path};
+use super::upload::inbox::Inbox;
+use crate::{Keep, VfsError};
+
+const KIB: usize = 1024;
+
+/// A storage on a file system of 8 MiB, of which the archive leaves 1 MiB free.
+struct SmallDisk {
+    fixture: Fixture,
+    alice: User,
+    bob: User,
+    _mount: Mount,
+}
+
+struct Mount(tempfile::TempDir);
+
+impl Drop for Mount {
+    fn drop(&mut self) {
+        Command::new("umount").arg("-l").arg(self.0.path()).status().unwrap();
+    }
+}
+
+impl SmallDisk {
+    fn new() -> Self {
+        let mount = Mount(tempfile::tempdir().unwrap());
+        let mut command = Command::new("mount");
+        command
+            .args(["-t", "tmpfs", "-o", "size=8m", "tmpfs"])
+            .arg(mount.0.path());
+        assert!(command.status().unwrap().success(), "this test must run as root");
+
+        let fixture = Fixture::in_folder(tempfile::tempdir_in(mount.0.path()).unwrap());
+        fixture.set_account("bob", account("/bob"));
+        let alice = User::alice(&fixture);
+        Self {
+            bob: User::new(&fixture, &alice.vfs, "bob"),
+            alice,
+            fixture,
+            _mount: mount,
+        }
+    }
+
+    /// Lets a transfer take a file of `alice` that consists of `byte`.
+    async fn deliver(&self, byte: u8, size: usize) {
+        self.alice.upload("/out", &vec![byte; size]).await.unwrap();
+
+        let vfs = &self.alice.vfs;
+        let endpoint = vfs.endpoint("test", (vfs.inner.view)().storages.get("disk").unwrap());
+        let file = path("/alice/out");
+        let version = endpoint.version(&file).await.unwrap().unwrap();
+        assert_eq!(
+            endpoint.remove(&file, version, true, Keep::As(Delivered)).await,
+            Ok(true)
+        );
+    }
+
+    /// Returns the reason and the first byte of each archived file.
+    fn archived(&self) -> Vec<(ArchiveReason, u8)> {
+        let files = self.fixture.archived().into_iter();
+        files.map(|(reason, content)| (reason, content[0])).collect()
+    }
+}
+
+async fn upload_and_delete(user: &User, byte: u8, size: usize) {
+    user.upload("/f", &vec![byte; size]).await.unwrap();
+    user.remove("/f").await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root to mount a tmpfs"]
+async fn delivered_files_give_way_before_only_copies() {
+    let disk = SmallDisk::new();
+    upload_and_delete(&disk.alice, 1, 1000 * KIB).await;
+    for byte in 2..=5 {
+        disk.deliver(byte, 1000 * KIB).await;
+    }
+
+    for name in ["/a", "/b", "/c", "/d"] {
+        disk.bob.upload(name, &vec![9; 1000 * KIB]).await.unwrap();
+    }
+    let archived = disk.archived();
+    assert_eq!(archived[0], (Deleted, 1));
+    assert!(!archived.contains(&(Delivered, 2)), "{archived:?}");
+    assert_eq!(archived.last(), Some(&(Delivered, 5)));
+
+    // Only when the archive has nothing left is an upload refused.
+    for name in ["/e", "/f", "/g", "/h"] {
+        disk.bob.upload(name, &vec![9; 1000 * KIB]).await.unwrap();
+    }
+    assert_eq!(disk.archived(), []);
+    assert_eq!(disk.bob.upload("/i", &vec![9; 1000 * KIB]).await, Err(VfsError::Full));
+}
+
+#[tokio::test]
+#[ignore = "needs root to mount a tmpfs"]
+async fn account_that_uploads_and_deletes_in_a_loop_pushes_out_only_its_own_files() {
+    let disk = SmallDisk::new();
+    upload_and_delete(&disk.alice, 1, 500 * KIB).await;
+    disk.deliver(2, 500 * KIB).await;
+
+    for byte in 10..40 {
+        upload_and_delete(&disk.bob, byte, 1000 * KIB).await;
+    }
+    let archived = disk.archived();
+    assert_eq!(archived[..2], [(Deleted, 1), (Delivered, 2)]);
+    assert_eq!(archived.last(), Some(&(Deleted, 39)));
+}
+
+#[tokio::test]
+async fn storage_without_an_archive_keeps_nothing() {
+    let fixture = Fixture::new();
+    let alice = User::alice(&fixture);
+    let destroy = async || {
+        alice.upload("/a", b"1").await.unwrap();
+        alice.upload("/a", b"2").await.unwrap();
+        alice.remove("/a").await.unwrap();
+    };
+
+    fixture.update_storage(|storage| storage.archive = false);
+    destroy().await;
+    assert_eq!(fixture.archived(), []);
+
+    fixture.update_storage(|storage| storage.archive = true);
+    destroy().await;
+    assert_eq!(
+        fixture.archived(),
+        [(Replaced, b"1".to_vec()), (Deleted, b"2".to_vec())]
+    );
+}
+
+#[tokio::test]
+async fn upload_that_its_sender_removes_before_the_handover_is_kept() {
+    let inbox = Inbox::new();
+    inbox.alice.upload("/a", b"1").await.unwrap();
+    inbox.alice.remove("/a").await.unwrap();
+    inbox.alice.upload("/a", b"2").await.unwrap();
+    inbox.alice.remove("/a").await.unwrap();
+
+    inbox.wait(600).await;
+    assert!(inbox.stored_names().is_empty());
+    assert_eq!(
+        inbox.fixture.archived(),
+        [(Withdrawn, b"1".to_vec()), (Withdrawn, b"2".to_vec())]
+    );
+}

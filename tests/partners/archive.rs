@@ -1,0 +1,239 @@
+//! What the archive does for partners as `partner create` makes them.
+
+use std::fs;
+
+use argosy_remote::testing::sftp::Sshd;
+use serde_json::{Value, json};
+
+use super::our_side::{collect, login, upload};
+use crate::support::account::test_key;
+use crate::support::administrator::words;
+use crate::support::process::CommandOutput;
+use crate::support::{Cluster, concurrent_guard, eventually, limits};
+
+fn run(cluster: &Cluster, line: &str) -> CommandOutput {
+    cluster.cli(0, &words(line), b"")
+}
+
+#[track_caller]
+fn json_of(cluster: &Cluster, line: &str) -> Value {
+    serde_json::from_str(&run(cluster, &format!("{line} -o json")).assert_ok().stdout).unwrap()
+}
+
+/// Waits until the output of `line` has `text`, or until it has not.
+#[track_caller]
+fn await_output(cluster: &Cluster, line: &str, text: &str, is_expected: bool) -> String {
+    eventually(&format!("`{line}` has {text}: {is_expected}"), limits::START, || {
+        let output = run(cluster, line).combined();
+        if output.contains(text) == is_expected {
+            Ok(output)
+        } else {
+            Err(output)
+        }
+    })
+}
+
+/// Returns the name and the reason of each archived file that `filter` selects, sorted.
+#[track_caller]
+fn archived(cluster: &Cluster, filter: &str) -> Vec<String> {
+    let list = json_of(cluster, &format!("file archived {filter}"));
+    let describe = |file: &Value| {
+        let name = file["original"]["path"].as_str().unwrap().rsplit('/').next().unwrap();
+        format!("{name} {}", file["reason"].as_str().unwrap())
+    };
+
+    let mut files = Vec::from_iter(list["files"].as_array().unwrap().iter().map(describe));
+    files.sort();
+    files
+}
+
+#[track_caller]
+fn await_archived(cluster: &Cluster, filter: &str, expected: &[&str]) {
+    eventually("the files in the archive", limits::START, || {
+        let found = archived(cluster, filter);
+        if found == expected {
+            Ok(())
+        } else {
+            Err(format!("{found:?}"))
+        }
+    });
+}
+
+/// Starts a node with `partners`, who log in and whose files our account `erp` exchanges.
+fn start_with(partners: &[&str]) -> Cluster {
+    let cluster = Cluster::start(1);
+    let key = test_key(0).with_extension("pub");
+    let key = key.display();
+    for (index, name) in partners.iter().enumerate() {
+        let our_key = if index == 0 {
+            format!("--our-key-file {key}")
+        } else {
+            String::new()
+        };
+        let create = format!("partner create {name} --key-file {key} --our-account erp {our_key} --wait");
+        run(&cluster, &create).assert_ok();
+    }
+    cluster
+}
+
+#[track_caller]
+fn await_file(cluster: &Cluster, account: &str, path: &str) {
+    eventually(&format!("{account} finds {path}"), limits::START, || {
+        let output = login(cluster, account).sftp(&format!("ls {path}"));
+        output.status.success().then_some(()).ok_or_else(|| output.combined())
+    });
+}
+
+#[test]
+fn file_that_a_partner_removes_unread_raises_an_alert_and_comes_back() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+
+    for name in ["read.csv", "unread.csv"] {
+        upload(&cluster, "erp", &format!("acme/outbox/{name}"), name);
+        await_file(&cluster, "acme", &format!("outbox/{name}"));
+    }
+    let local = cluster.path("got");
+    let script = format!("get outbox/read.csv {}\nrm outbox/*", local.display());
+    login(&cluster, "acme").sftp(&script).assert_ok();
+
+    // The archive has the collected file already, as the transfer took it.
+    let expected = ["read.csv delivered", "unread.csv delivered", "unread.csv unread"];
+    await_archived(&cluster, "--partner acme", &expected);
+
+    let alerts = await_output(&cluster, "alert list", "unread.csv", true);
+    assert!(!alerts.contains("/read.csv"), "{alerts}");
+    let remedy = alerts.split("argosy file restore ").nth(1).expect(&alerts);
+    let remedy = remedy.lines().next().unwrap().trim_end_matches(['`', '.']);
+    run(&cluster, &format!("file restore {remedy}")).assert_ok();
+
+    await_output(&cluster, "alert list", "unread.csv", false);
+    assert_eq!(collect(&cluster, "acme", "outbox/unread.csv"), "unread.csv");
+}
+
+#[test]
+fn orders_of_a_period_are_resent_without_the_invoices() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme", "bolt"]);
+
+    for partner in ["acme", "bolt"] {
+        upload(&cluster, partner, "inbox/order.csv", partner);
+        upload(&cluster, "erp", &format!("{partner}/outbox/invoice.csv"), "invoice");
+        assert_eq!(collect(&cluster, "erp", &format!("{partner}/inbox/order.csv")), partner);
+        assert_eq!(collect(&cluster, partner, "outbox/invoice.csv"), "invoice");
+    }
+    let orders = "--name order.csv --was delivered";
+    await_archived(&cluster, orders, &["order.csv delivered", "order.csv delivered"]);
+
+    let list = await_output(&cluster, "file list --direction out --csv", "bolt", true);
+    assert_eq!(list.matches("invoice.csv").count(), 2, "{list}");
+    assert!(!list.contains("order.csv"), "{list}");
+
+    // A restored order would reach the ERP a second time.
+    let restore = "file restore --partner acme --name order.csv --was delivered";
+    assert!(run(&cluster, restore).assert_failed().combined().contains("deliver"));
+
+    run(&cluster, "file resend --direction in --since 1h").assert_ok();
+    for partner in ["acme", "bolt"] {
+        assert_eq!(collect(&cluster, "erp", &format!("{partner}/inbox/order.csv")), partner);
+        assert!(
+            !login(&cluster, partner)
+                .sftp("ls outbox")
+                .assert_ok()
+                .stdout
+                .contains("invoice")
+        );
+    }
+}
+
+#[test]
+fn legal_hold_outlasts_the_period_an_erasure_and_a_deletion() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme", "bolt", "long"]);
+    for partner in ["acme", "bolt", "long"] {
+        upload(&cluster, partner, &format!("inbox/{partner}.csv"), partner);
+    }
+    let all = ["acme.csv delivered", "bolt.csv delivered", "long.csv delivered"];
+    await_archived(&cluster, "", &all);
+
+    run(&cluster, "partner set long --archive-period 400d --wait").assert_ok();
+    run(&cluster, "partner hold place acme case-7 --wait").assert_ok();
+    for refused in ["file erase --partner acme", "partner delete acme --delete-files --yes"] {
+        let output = run(&cluster, refused).assert_failed().combined();
+        assert!(output.contains("legal hold"), "{output}");
+    }
+
+    let restart = |days| {
+        cluster.nodes[0].stop();
+        cluster.nodes[0].start_days_ahead(days);
+        cluster.wait_ready(0);
+    };
+    restart(16);
+    await_archived(&cluster, "", &[all[0], all[2]]);
+
+    run(&cluster, "partner hold lift acme case-7 --wait").assert_ok();
+    restart(17);
+    await_archived(&cluster, "", &[all[2]]);
+}
+
+#[test]
+fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+    let server = Sshd::start();
+    let statements = server.home().join("statements");
+    fs::create_dir(&statements).unwrap();
+    fs::write(statements.join("monday.csv"), "monday").unwrap();
+
+    let create = format!(
+        "partner create bank --server-url sftp://{}@{} --server-password-file - --host-key {} --direction in \
+         --pull-from statements --our-account erp --wait",
+        Sshd::USER,
+        server.address,
+        server.fingerprint("ed25519"),
+    );
+    cluster.cli(0, &words(&create), Sshd::PASSWORD.as_bytes()).assert_ok();
+
+    let transfers = json_of(&cluster, "transfer list");
+    let names = transfers["objects"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|item| item["name"].as_str().unwrap());
+    let pull = Vec::from_iter(names.filter(|name| name.starts_with("bank")))[0].to_owned();
+    let path = format!("/api/v1/transfers/{pull}?wait=enforced");
+    let mut spec = cluster.api(0).get(&format!("/api/v1/transfers/{pull}")).json()["spec"].clone();
+    spec["source"]["stable_for"] = json!("0s");
+    spec["trigger"] = json!({"interval": "1s"});
+    cluster.api(0).put(&path, &spec).assert_ok();
+
+    assert_eq!(collect(&cluster, "erp", "bank/inbox/monday.csv"), "monday");
+    await_archived(&cluster, "--partner bank", &["monday.csv delivered"]);
+    let id = || cluster.api(0).get("/api/v1/partners/bank").assert_ok().json()["id"].clone();
+    let before = id();
+    assert!(before.is_string());
+
+    let deletion = json_of(&cluster, "partner delete bank --yes");
+    await_output(&cluster, "partner deleted -o json", "\"kept\"", true);
+    let undo = format!(
+        "history undo {} --revive partner/bank --yes --wait",
+        deletion["revision"]
+    );
+    run(&cluster, &undo).assert_ok();
+    assert_eq!(id(), before);
+    await_output(&cluster, "file list --partner bank", "monday.csv", true);
+
+    fs::write(statements.join("tuesday.csv"), "tuesday").unwrap();
+    assert_eq!(collect(&cluster, "erp", "bank/inbox/tuesday.csv"), "tuesday");
+    login(&cluster, "erp").sftp("ls bank/inbox/monday.csv").assert_failed();
+
+    // The bank no longer has it, but we do.
+    fs::remove_file(statements.join("monday.csv")).unwrap();
+    let files = json_of(&cluster, "file list --partner bank --name monday.csv");
+    run(
+        &cluster,
+        &format!("file resend {}", files["files"][0]["id"].as_str().unwrap()),
+    )
+    .assert_ok();
+    assert_eq!(collect(&cluster, "erp", "bank/inbox/monday.csv"), "monday");
+}
