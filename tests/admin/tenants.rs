@@ -58,6 +58,8 @@ fn first_id(cluster: &Cluster, path: &str, list: &str) -> String {
 
 /// What [`populate`] has left to attack.
 pub struct Victim {
+    /// Where one of its files is in the archive.
+    archived: Value,
     /// The first part of a path that has an ID, and the ID.
     ids: Vec<(&'static str, String)>,
     /// A revision that changed its account.
@@ -100,6 +102,9 @@ pub fn populate(cluster: &Cluster) -> Victim {
     let login = Login::new(cluster, &account, 0);
     let file = account.write_local_file(cluster, "file", b"content");
     login.sftp(&format!("put {} hush.txt", file.display())).assert_ok();
+    login
+        .sftp(&format!("put {} old.tmp\nrm old.tmp", file.display()))
+        .assert_ok();
     let mut session = login.spawn_python("sftp_commands.py", json!({}));
     session.expect("started");
 
@@ -151,7 +156,9 @@ pub fn populate(cluster: &Cluster) -> Victim {
         ("nodes", "1".to_owned()),
         ("settings", "cluster".to_owned()),
     ];
+    let archive = cluster.api(0).get("/api/v1/archive?reason=deleted").assert_ok().json();
     Victim {
+        archived: archive["files"][0]["location"].as_object().unwrap().clone().into(),
         ids,
         revision,
         _session: session,
@@ -191,6 +198,11 @@ impl Victim {
                 json!({"ids": [self.id("files")]}),
                 json!({"ids": [self.id("files")], "transfer": name}),
             ],
+            "restores" => vec![
+                json!({"files": [self.archived]}),
+                json!({"files": [self.archived], "folder": {"storage": "files", "path": "/finance"}}),
+            ],
+            "erasures" => vec![json!({"files": [self.archived]}), json!({"ids": [self.id("files")]})],
             "retry" | "skip" | "discard" => vec![json!({"all": true})],
             "release" => vec![json!({"all": true})],
             "pause" => vec![json!({}), json!({"until": "2099-01-01T00:00:00Z"})],
@@ -293,6 +305,7 @@ fn state(cluster: &Cluster) -> Vec<Value> {
         .args(["-not", "-path", "*/.argosy*"]);
     vec![
         get("history", "/entries/0"),
+        get("archive?reason=deleted", "/files"),
         get("sessions?protocol=sftp", "/count"),
         get("shares", "/shares"),
         get("change-requests", "/requests"),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::our_side::{collect, login, upload};
 use crate::support::account::test_key;
-use crate::support::administrator::words;
+use crate::support::administrator::{Administrator, words};
 use crate::support::process::CommandOutput;
 use crate::support::{Cluster, concurrent_guard, eventually, limits};
 
@@ -133,6 +133,17 @@ fn orders_of_a_period_are_resent_without_the_invoices() {
     let restore = "file restore --partner acme --name order.csv --was delivered";
     assert!(run(&cluster, restore).assert_failed().combined().contains("deliver"));
 
+    run(&cluster, &format!("{restore} --deliver")).assert_ok();
+    assert_eq!(collect(&cluster, "erp", "acme/inbox/order.csv"), "acme");
+    let list = run(&cluster, "file list --partner acme --name order.csv --csv")
+        .assert_ok()
+        .stdout;
+    assert_eq!(
+        list.matches("order.csv").count(),
+        1,
+        "it is still the same file: {list}"
+    );
+
     run(&cluster, "file resend --direction in --since 1h").assert_ok();
     for partner in ["acme", "bolt"] {
         assert_eq!(collect(&cluster, "erp", &format!("{partner}/inbox/order.csv")), partner);
@@ -147,7 +158,7 @@ fn orders_of_a_period_are_resent_without_the_invoices() {
 }
 
 #[test]
-fn legal_hold_outlasts_the_period_an_erasure_and_a_deletion() {
+fn legal_hold_prevents_an_erasure_a_move_and_a_deletion() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme", "bolt", "long"]);
     for partner in ["acme", "bolt", "long"] {
@@ -163,17 +174,26 @@ fn legal_hold_outlasts_the_period_an_erasure_and_a_deletion() {
         assert!(output.contains("legal hold"), "{output}");
     }
 
-    let restart = |days| {
-        cluster.nodes[0].stop();
-        cluster.nodes[0].start_days_ahead(days);
-        cluster.wait_ready(0);
-    };
-    restart(16);
-    await_archived(&cluster, "", &[all[0], all[2]]);
+    // The copy that has been delivered is held too.
+    let move_out = "file move files:/erp/acme/inbox/acme.csv files:/elsewhere/";
+    assert!(
+        run(&cluster, move_out)
+            .assert_failed()
+            .combined()
+            .contains("legal hold")
+    );
+    assert_eq!(collect(&cluster, "erp", "acme/inbox/acme.csv"), "acme");
+    await_archived(&cluster, "", &all);
+
+    let operator = Administrator::create(&cluster, "olga", "--role operator");
+    operator.run("partner set long --archive-period 500d");
+    for change in ["set long --archive-period 30d", "hold lift acme case-7"] {
+        operator.assert_refused(&format!("partner {change}"), "only an owner");
+    }
 
     run(&cluster, "partner hold lift acme case-7 --wait").assert_ok();
-    restart(17);
-    await_archived(&cluster, "", &[all[2]]);
+    run(&cluster, "file erase --partner acme").assert_ok();
+    await_archived(&cluster, "", &all[1..]);
 }
 
 #[test]
@@ -194,13 +214,8 @@ fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
     );
     cluster.cli(0, &words(&create), Sshd::PASSWORD.as_bytes()).assert_ok();
 
-    let transfers = json_of(&cluster, "transfer list");
-    let names = transfers["objects"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|item| item["name"].as_str().unwrap());
-    let pull = Vec::from_iter(names.filter(|name| name.starts_with("bank")))[0].to_owned();
+    let transfers = cluster.api(0).get("/api/v1/transfers?partner=bank").assert_ok().json();
+    let pull = transfers["objects"][0]["name"].as_str().unwrap();
     let path = format!("/api/v1/transfers/{pull}?wait=enforced");
     let mut spec = cluster.api(0).get(&format!("/api/v1/transfers/{pull}")).json()["spec"].clone();
     spec["source"]["stable_for"] = json!("0s");

@@ -62,8 +62,10 @@ fn assert_files_follow_the_partner(cluster: &Cluster) {
     // One object at a time, as Ansible does it.
     cluster.api(0).delete(&account.api_path()).assert_ok();
     cluster.api(0).delete("/api/v1/partners/acme").assert_ok();
-    assert_eq!(deleted_partners(cluster).len(), 1);
-    run(cluster, &format!("partner purge {} --yes", account.name));
+    assert_eq!(deleted_partners(cluster).len(), 2);
+    for name in [&account.name, "acme"] {
+        run(cluster, &format!("partner purge {name} --yes"));
+    }
     assert!(deleted_partners(cluster).is_empty());
     onboard();
     assert!(!list().contains("first"));

@@ -46,7 +46,8 @@ fn files_in(root: &Path) -> Vec<PathBuf> {
     let is_probe = |path: &PathBuf| {
         path.to_string_lossy().starts_with(".argosy-staging/probe-") || path.ends_with(".argosy-staging/generation")
     };
-    let found = attributes(root).into_keys().filter(|path| !is_probe(path));
+    let found = attributes(root).into_keys();
+    let found = found.filter(|path| !is_probe(path) && !path.starts_with(".argosy-archive"));
     found.filter(|path| root.join(path).is_file()).collect()
 }
 

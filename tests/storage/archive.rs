@@ -286,7 +286,9 @@ impl<'a> Site<'a> {
         let before = large();
         assert!(before.len() > WAYS.len());
 
-        self.run(&format!("file erase {} --dry-run", self.home())).assert_ok();
+        self.sftp(&format!("put {} sftp-rm/f", self.small));
+        let preview = self.run(&format!("file erase {} --dry-run", self.home())).assert_ok();
+        assert!(preview.stdout.contains(&format!("now at {}", self.place("sftp-rm"))));
         assert_eq!(large(), before);
 
         let answer = self.run(&format!("file erase {}", self.home())).assert_ok().stdout;
@@ -421,8 +423,8 @@ fn tenant_has_its_own_archive_whose_files_follow_a_new_key() {
 
     let [finance, sales] = ["finance", "sales"].map(|tenant| {
         run(&format!("tenant create {tenant} --folder files:/{tenant}"));
-        let flags = format!("--role owner --tenant {tenant} --file-content true");
-        Administrator::create(&cluster, &format!("{tenant}-owner"), &flags)
+        let flags = format!("--role operator --tenant {tenant} --file-content true");
+        Administrator::create(&cluster, &format!("{tenant}-operator"), &flags)
     });
     let local = cluster.path("local");
     fs::write(&local, "salaries").unwrap();

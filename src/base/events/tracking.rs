@@ -296,11 +296,12 @@ pub struct TrackedFile {
 
 /// Which way a file goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
 pub enum Direction {
     /// It comes from a partner.
+    #[serde(rename = "in")]
     Inbound,
     /// It goes to a partner.
+    #[serde(rename = "out")]
     Outbound,
 }
 

@@ -106,7 +106,9 @@ impl Wording<'_> {
             return (plural(count, "file"), count == 1);
         };
 
-        let name = String::from_utf8_lossy(file.location.path.file_name().unwrap_or_default());
+        let archived = argosy_model::catalog::archive::ArchiveEntry::parse(self.view, &file.location);
+        let location = archived.as_ref().map_or(&file.location, |entry| &entry.original);
+        let name = String::from_utf8_lossy(location.path.file_name().unwrap_or_default());
         (excerpt(&name, MAX_NAME_CHARS), true)
     }
 
@@ -323,7 +325,12 @@ impl Wording<'_> {
     }
 
     fn restore(&self) -> Remedy {
-        let arguments = format!("file restore {} --was unread", self.file_argument());
+        // Several files may have been deleted at one path.
+        let id = self.file.and_then(|file| file.id.clone());
+        let arguments = format!(
+            "file restore {} --was unread",
+            id.unwrap_or_else(|| self.file_argument())
+        );
         self.remedy(RemedyAction::Restore, "Put the file back", arguments)
     }
 

@@ -4,6 +4,7 @@
 //! `doctor` therefore agree with each other, on every node. It refuses nothing: that is for the rules of the catalog.
 
 mod access;
+mod archive;
 mod connections;
 mod files;
 mod findings;

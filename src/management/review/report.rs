@@ -111,6 +111,7 @@ impl<'a> Report<'a> {
     /// Finds what relied on the `old` version of an object.
     fn replaced(&mut self, key: &ObjectKey, old: &Spec, new: Option<&Spec>) {
         let name = &key.name;
+        self.archive(key, old, new);
 
         match old {
             // The comparison of access has found what their users lose.

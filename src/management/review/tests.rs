@@ -92,6 +92,7 @@ fn indirect_effects_are_named() {
         (Kind::Transfer, "new", route(at("/a"), &[only("/b", "*.csv")]), Code::FilesNotRouted, "leave files in files:/a"),
         (Kind::Transfer, "new", route(at("/ERP"), &[at("/b")]), Code::CompetingTransfers, "transfer `second` may take"),
         (Kind::Account, "acme", account(Some("acme"), "/partners/acme/new"), Code::FilesNotRouted, "`first` will no longer get"),
+        (Kind::Partner, "acme", json!({ "archive_period": "1d" }), Code::FilesRemoved, "older than 1d, instead of 14d"),
         (Kind::Account, "acme", limited, Code::QuotaGap, "not the rest of files:/partners/acme"),
         (Kind::Partner, "acme", json!({ "folders": [at("/bob")] }), Code::OthersFilesReached, "has the files of account `bob`"),
         (Kind::Partner, "acme", json!({ "folders": [at("/x")], "quota_files": 1 }), Code::QuotaGap, "the home of account `acme`"),

@@ -349,6 +349,12 @@ impl FileRow {
             self.former_owners.extend(recorded.attribution.partner_id);
         }
 
+        if let Event::AdminFileRestored { request, .. } = &recorded.event
+            && request.outcome == EventOutcome::Success
+        {
+            self.renamed_by.insert((request.requester.actor.clone(), tenant));
+        }
+
         let Event::FileOperation(operation) = &recorded.event else {
             return;
         };

@@ -144,18 +144,19 @@ fn or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| NONE.to_owned(), |value| value.to_string())
 }
 
-/// Returns at most `max` bytes of `name`, with its extension.
+/// Returns at most `max` bytes of `name`, with its extension. Different names stay different.
 fn shorten(name: &[u8], max: usize) -> Vec<u8> {
     if name.len() <= max {
         return name.to_vec();
     }
 
+    let mark = format!("~{:08x}", argosy_util::crypto::short_hash(name) >> 32);
     let name = String::from_utf8_lossy(name);
     let dot = name.rfind('.').filter(|dot| name.len() - dot <= MAX_EXTENSION_BYTES);
     let (stem, extension) = name.split_at(dot.unwrap_or(name.len()));
     format!(
-        "{}{extension}",
-        &stem[..stem.floor_char_boundary(max - extension.len())]
+        "{}{mark}{extension}",
+        &stem[..stem.floor_char_boundary(max - mark.len() - extension.len())]
     )
     .into_bytes()
 }
@@ -357,8 +358,11 @@ mod tests {
         assert!(location.path.as_bytes().len() <= MAX_KEY_BYTES);
 
         let path = ArchiveEntry::parse(&View::default(), &location).unwrap().original.path;
-        assert!(path.as_bytes().ends_with("üü.csv".as_bytes()));
+        assert!(path.to_string().contains("üü~") && path.as_bytes().ends_with(b".csv"));
         assert!(long.original.path.is_within(&path.parent().unwrap()));
+
+        let [first, second] = [1, 2].map(|number| entry(format!("/{}{number}.csv", "a".repeat(220)).as_bytes()));
+        assert_ne!(first.location().unwrap(), second.location().unwrap());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use argosy_events::HandledFile;
 use argosy_events::tracking::Tracking;
 use argosy_model::catalog::StoragePath;
 use argosy_model::catalog::archive::{ArchiveReason, ArchiveRules, LegalHold};
+use argosy_storage::Attributes;
 use argosy_util::error::Message;
 use futures_util::FutureExt;
 
@@ -53,10 +54,10 @@ impl Inner {
         }
     }
 
-    /// Removes a file that has been restored, unless a resend or a hold still needs it.
+    /// Removes a file that its account has restored, unless a hold still needs it.
     pub(super) async fn forget_restored(&self, endpoint: &Endpoint, file: &ArchivedFile) {
         let view = (self.view)();
-        if file.entry.reason == ArchiveReason::Delivered || file.hold(&ArchiveRules::new(&view)).is_some() {
+        if file.hold(&ArchiveRules::new(&view)).is_some() {
             return;
         }
         if let Err(error) = endpoint.caller().destroy(&file.location.path).await {
@@ -132,15 +133,25 @@ impl AdminFiles {
             };
             let _room = target.hold_quota(&to.path, archived.size, how.replace, None).await?;
             self.write(&target, &to.path, upload).boxed().await?;
-            self.0.forget_restored(&source, &archived).await;
         }
 
-        // What is delivered is a new file, which the administrator sends and so cannot release.
-        if !selecting.is_empty() || file.tracking.is_none() {
+        if file.tracking.is_none() {
             file.tracking = Tracking::for_administrator(self.0.clock.now(), how.administrator);
         }
         self.describe_arrival(file, archived.size);
         Ok(())
+    }
+
+    /// Fails if moving `file` to its target would take it out of a legal hold, which covers the folders of a partner.
+    pub(crate) fn check_hold_follows(&self, file: &HandledFile, found: &Attributes) -> Result<(), VfsError> {
+        let view = (self.0.view)();
+        let owner = view.archive_owner(&file.location());
+        let arrived = file.tracking.as_ref().and_then(Tracking::time).unwrap_or(found.changed);
+
+        match ArchiveRules::new(&view).hold(owner, &(arrived..self.0.clock.now())) {
+            Some(hold) if view.archive_owner(&file.final_location()) != owner => Err(held(hold)),
+            _ => Ok(()),
+        }
     }
 
     /// Destroys `file`, which is in the archive, or else is the copy of `tracking_id` at that path.

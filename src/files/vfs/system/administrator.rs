@@ -169,6 +169,7 @@ impl AdminFiles {
         if from == to {
             return Err(VfsError::Exists);
         }
+        self.check_hold_follows(file, &found)?;
         self.check_undelivered(file, found.size).await?;
 
         let _room = target.hold_quota_for_move(&from, &to.path, found.size).await?;

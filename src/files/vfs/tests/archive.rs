@@ -1,10 +1,13 @@
 //! Tests of what the archive keeps, and of how it gives way on a full disk.
 
 use std::process::Command;
+use std::time::Duration;
 
 use argosy_model::catalog::archive::ArchiveReason::{self, Deleted, Delivered, Replaced, Withdrawn};
+use argosy_model::catalog::testing::object;
+use serde_json::{Value, json};
 
-use super::fixture::{Fixture, User, account, path};
+use super::fixture::{Fixture, User, account, name, path};
 use super::upload::inbox::Inbox;
 use crate::{Keep, VfsError};
 
@@ -148,4 +151,36 @@ async fn upload_that_its_sender_removes_before_the_handover_is_kept() {
         inbox.fixture.archived(),
         [(Withdrawn, b"1".to_vec()), (Withdrawn, b"2".to_vec())]
     );
+}
+
+#[tokio::test]
+async fn file_expires_after_the_period_of_its_partner_unless_it_is_held() {
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    let fixture = Fixture::new();
+    let set_partner = |mut spec: Value| {
+        spec["folders"] = json!([{"storage": "disk", "path": "/alice"}]);
+        let partner = object("acme", serde_json::from_value(spec).unwrap());
+        fixture.update_view(|view| drop(view.partners.insert(name("acme"), partner)));
+    };
+    set_partner(json!({"archive_period": "400d"}));
+    fixture.set_account("bob", account("/bob"));
+
+    let alice = User::alice(&fixture);
+    upload_and_delete(&alice, 1, 1).await;
+    upload_and_delete(&User::new(&fixture, &alice.vfs, "bob"), 2, 1).await;
+
+    let now = fixture.clock.now();
+    let kept_after = async |days| {
+        alice.vfs.remove_expired_archives(now + DAY * days).await;
+        Vec::from_iter(fixture.archived().into_iter().map(|(_, content)| content[0]))
+    };
+    assert_eq!(kept_after(14).await, [1, 2]);
+    assert_eq!(kept_after(15).await, [1]);
+
+    set_partner(json!({"legal_holds": [{"reason": "case"}]}));
+    assert_eq!(kept_after(500).await, [1]);
+
+    set_partner(json!({"legal_holds": [{"reason": "earlier", "until": now - DAY * 2}]}));
+    assert_eq!(kept_after(500).await, [] as [u8; 0]);
 }

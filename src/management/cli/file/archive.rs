@@ -82,7 +82,7 @@ pub enum ArchiveCommand {
     },
     /// Put files from the archive back
     ///
-    /// Of several versions of a file, the latest is restored; `--until` selects an earlier one. It shows the files first.
+    /// Of several versions of a file, the latest is restored; its tracking ID selects an earlier one. It shows the files first.
     #[command(group(ArgGroup::new("files").required(true).multiple(true).args(["file", "partner", "name"])))]
     Restore {
         #[command(flatten)]
@@ -179,10 +179,23 @@ impl Selection {
             );
         }
         if list.files.is_empty() {
-            return Err(CliError::failed("the archive has no such file").with_hint("see `argosy file archived`"));
+            let hint = "see `argosy file archived`; `argosy file list` has the IDs of the files that are still in their folders";
+            return Err(CliError::failed("the archive has no such file").with_hint(hint));
         }
         Ok(list.files)
     }
+}
+
+/// Keeps the latest file of each place. A file that was lost after its delivery goes back to where it was lost.
+fn latest_versions(mut files: Vec<ArchivedFile>) -> Vec<ArchivedFile> {
+    let is_source = |file: &ArchivedFile| file.reason == ArchiveReason::Delivered;
+    let lost = files.iter().filter(|file| !is_source(file));
+    let lost_ids = BTreeSet::from_iter(lost.filter_map(|file| file.tracking_id.clone()));
+    files.retain(|file| !is_source(file) || file.tracking_id.as_ref().is_none_or(|id| !lost_ids.contains(id)));
+
+    let mut places = BTreeSet::new();
+    files.retain(|file| places.insert(file.original.clone()));
+    files
 }
 
 /// Returns one line for each result. `verb` says what is done.
@@ -256,8 +269,11 @@ async fn erase(context: &Context, batches: &[EraseSelection], dry_run: bool) -> 
 
 fn describe_erasure(verb: &str, erasure: &Erasure) -> String {
     let unreachable = erasure.unreachable.iter();
-    lines(verb, &erasure.files)
-        + &String::from_iter(unreachable.map(|copy| format!("out of reach: {}\n", one_line(copy))))
+    let copies = match &erasure.files[..] {
+        [] => "no copy is within reach\n".to_owned(),
+        files => lines(verb, files),
+    };
+    copies + &String::from_iter(unreachable.map(|copy| format!("out of reach: {}\n", one_line(copy))))
 }
 
 /// Returns the requests that erase what `selection` names, each file in one of them.
@@ -299,9 +315,7 @@ impl Run for ArchiveCommand {
                 dry_run,
                 confirm,
             } => {
-                let mut places = BTreeSet::new();
-                let mut files = selection.all(context).await?;
-                files.retain(|file| places.insert(file.original.clone()));
+                let files = latest_versions(selection.all(context).await?);
 
                 let mut selection = RestoreSelection {
                     files: files.into_iter().map(|file| file.location).collect(),

@@ -36,7 +36,7 @@ const STATES: &[&str] = &[
     "deleted",
 ];
 
-const DIRECTIONS: &[&str] = &["inbound", "outbound"];
+const DIRECTIONS: &[&str] = &["in", "out"];
 
 const COLUMNS: &[ColumnOf<TrackedFile>] = &[
     ("ID", |file| json!(file.id)),
@@ -111,9 +111,14 @@ pub enum FileCommand {
         #[command(flatten)]
         period: PeriodArgs,
         /// Maximum number of files
-        #[arg(long, value_name = "NUMBER", default_value = "100")]
+        #[arg(
+            long,
+            value_name = "NUMBER",
+            default_value = "100",
+            default_value_if("csv", "true", "100000")
+        )]
         limit: std::num::NonZeroUsize,
-        /// Print CSV, for a spreadsheet
+        /// Print CSV, for a spreadsheet; the default limit is then 100,000
         #[arg(long)]
         csv: bool,
     },
@@ -304,6 +309,9 @@ fn render(file: &TrackedFile) -> String {
             )),
         )
     }));
+    if file.copies.is_empty() {
+        lines.push(("Now at", format!("no folder; see `argosy file archived {}`", file.id)));
+    }
     lines.extend(file.downloads.iter().map(|download| {
         (
             "Downloaded",

@@ -23,7 +23,7 @@ const MAX_FILES: usize = 10_000;
 #[derive(Debug, Args)]
 pub struct ResendArgs {
     /// The tracking IDs
-    #[arg(value_name = "ID", required_unless_present = "direction", conflicts_with_all = ["direction", "partner", "since", "until", "dry_run"], num_args = 1..=MAX_RESENT_FILES)]
+    #[arg(value_name = "ID", required_unless_present_any = ["direction", "partner", "since"], conflicts_with_all = ["direction", "partner", "since", "until", "dry_run"], num_args = 1..=MAX_RESENT_FILES)]
     ids: Vec<String>,
     /// Instead of IDs, all delivered files of a period that came from partners, or that went to them
     #[arg(long, value_name = "DIRECTION", requires = "since", value_parser = parse::one_of::<Direction>(DIRECTIONS))]
@@ -74,6 +74,11 @@ async fn delivered_files(
 impl Run for ResendArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let mut ids = self.ids;
+        if ids.is_empty() && self.direction.is_none() {
+            return Err(CliError::usage(
+                "add `--direction in` for the files from partners, or `out` for those to them",
+            ));
+        }
         let mut preview = String::new();
 
         if self.direction.is_some() {

@@ -166,6 +166,7 @@ async fn put_back(ctx: Context) -> Result {
     let request = ListArchivedFiles {
         filter: ArchiveFilter {
             path: ctx.form.trimmed("path"),
+            name: ctx.form.trimmed("id"),
             reason: vec![ArchiveReason::Unread],
             ..ArchiveFilter::default()
         },

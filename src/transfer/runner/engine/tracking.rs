@@ -315,7 +315,13 @@ impl TransferRun {
             copy.location == source.location
                 || copy.role != LocationRole::Delivered && (is_only_source || name == source.location.path.file_name())
         };
-        let copies: Vec<_> = file.copies.iter().filter(is_readable).filter(is_candidate).collect();
+        let mut copies: Vec<_> = file.copies.iter().filter(is_readable).filter(is_candidate).collect();
+        // A copy that was restored to where the file had been delivered is no source.
+        copies.retain(|copy| {
+            !deliveries
+                .iter()
+                .any(|delivery| delivery.target.as_ref() == Some(&copy.location))
+        });
 
         let resends = copies
             .iter()

@@ -150,7 +150,7 @@ pub enum Denial {
          tenant"
     )]
     As2ByOperator { partner: Name },
-    #[error("only an owner can change the legal holds of partner `{partner}`")]
+    #[error("only an owner can change the legal holds of partner `{partner}`, or shorten its `archive_period`")]
     HoldByOperator { partner: Name },
     #[error("a session cannot change its own second factor this way")]
     #[hint("use your profile in the console, or `argosy login --enroll-totp`")]

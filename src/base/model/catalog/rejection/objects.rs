@@ -122,14 +122,28 @@ impl Denial {
     }
 }
 
+fn as_partner(name: &mut Name) -> Mention<'_> {
+    Object(Kind::Partner, name)
+}
+
+fn as_service(name: &mut Name) -> Mention<'_> {
+    Object(Kind::Service, name)
+}
+
+fn as_storage(name: &mut Name) -> Mention<'_> {
+    Object(Kind::Storage, name)
+}
+
+fn as_tenant(name: &mut Name) -> Mention<'_> {
+    Object(Kind::Tenant, name)
+}
+
+fn as_transfer(name: &mut Name) -> Mention<'_> {
+    Object(Kind::Transfer, name)
+}
+
 impl Violation {
     fn mentions(&mut self) -> Vec<Mention<'_>> {
-        let as_partner = |name| Object(Kind::Partner, name);
-        let as_service = |name| Object(Kind::Service, name);
-        let as_storage = |name| Object(Kind::Storage, name);
-        let as_tenant = |name| Object(Kind::Tenant, name);
-        let as_transfer = |name| Object(Kind::Transfer, name);
-
         match self {
             Self::DuplicateKey { key }
             | Self::InheritsTooMany { key }
@@ -169,7 +183,7 @@ impl Violation {
             Self::BackupsMounted { schedule, key } => vec![Object(Kind::BackupSchedule, schedule), object(key)],
             Self::RemovalPending { key } => vec![object(key)],
             Self::FolderWithheld { key, folder } => vec![object(key), Folder(folder)],
-            Self::LegalHold { partner } => vec![Object(Kind::Partner, partner)],
+            Self::LegalHold { partner } => vec![as_partner(partner)],
             Self::RestoredFolderTaken { folder, by } => vec![Folder(folder), object(by)],
             Self::NestedHomes { outer, inner } => vec![Object(Kind::Account, outer), object(inner)],
             Self::ConfusableName { key, other } => vec![Object(key.kind, &mut key.name), Object(key.kind, other)],

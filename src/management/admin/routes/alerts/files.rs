@@ -140,6 +140,10 @@ impl<'a> Explainer<'a> {
 
     /// Returns why `file` waits or needs a person, or `None` if it is done.
     pub(crate) fn explain(&self, file: &TrackedFile) -> Option<Explanation> {
+        if let Some(explanation) = self.unread(file) {
+            return Some(explanation);
+        }
+
         match file.state {
             TrackingState::Rejected => Some(self.rejected(file)),
             TrackingState::InDoubt | TrackingState::Failed | TrackingState::Waiting => self.undelivered(file),
@@ -148,6 +152,15 @@ impl<'a> Explainer<'a> {
             }
             _ => None,
         }
+    }
+
+    /// Explains a file that its recipient has deleted without downloading it.
+    fn unread(&self, file: &TrackedFile) -> Option<Explanation> {
+        let mut alerts = self.alerts.iter().filter(|(_, alert)| alert.cause == Cause::Unread);
+        alerts.find_map(|(id, alert)| {
+            let named = alert.files.iter().find(|named| named.id.as_ref() == Some(&file.id))?;
+            Some(self.reader.explain(id, alert, Files::One(named)))
+        })
     }
 
     /// Explains a file by the alert with one of `causes` that names it, or else by one of `subjects` that counts it.

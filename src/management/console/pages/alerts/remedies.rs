@@ -286,7 +286,9 @@ fn on_file(ctx: &Context, explanation: &Explanation, remedy: &Remedy, file: &Ale
     let button = match remedy.action {
         RemedyAction::Rename => open("rename"),
         RemedyAction::Delete => open("delete"),
-        RemedyAction::Restore => Button::form(ctx, label, "/console/archive/unread".to_owned()).with("path", location),
+        RemedyAction::Restore => Button::form(ctx, label, "/console/archive/unread".to_owned())
+            .with("path", location)
+            .with("id", file.id.as_deref().unwrap_or_default()),
         RemedyAction::Retry if explanation.cause == Some(Cause::InDoubt) => change("retry-files").asking(format!(
             "The recipient may already have {name}, so ask them first. Send it again?"
         )),

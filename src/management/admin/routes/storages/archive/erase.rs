@@ -1,14 +1,16 @@
 //! Erases every copy of a file that we have, and names those that we cannot reach.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use argosy_api::archive::{EraseFiles, Erasure, FileResult};
 use argosy_api::{Problem, ProblemCode};
 use argosy_catalog::rules::files::FileAccess;
 use argosy_events::Event;
-use argosy_events::tracking::{TrackedFile, Tracking};
-use argosy_model::catalog::archive::{DAY, day_of};
+use argosy_events::tracking::{Delivery, TrackedFile, Tracking, TrackingState};
+use argosy_model::catalog::archive::{ArchiveEntry, DAY, day_of};
 use argosy_model::catalog::{StoragePath, View};
+use argosy_model::clock::UnixMillis;
 use argosy_vfs::VfsError;
 use argosy_vfs::archive::{ArchiveSearch, is_archived};
 use futures_util::FutureExt;
@@ -47,8 +49,13 @@ pub(super) async fn erase(call: Call, EraseFiles { selection }: EraseFiles) -> R
             .map_err(search_failed)?
         {
             Some(mut file) => {
+                check_erasable(&call.node.view(), &file, call.node.clock.now())?;
                 redact_file(&call.caller, &call.view(), &mut file);
                 add_tracked(&call.node.view(), &file, &mut copies, &mut unreachable);
+
+                if file.copies.is_empty() && !archived_ids.contains(id) {
+                    unreachable.extend(kept_folders(&call, &file));
+                }
             }
             None if archived_ids.contains(id) => {
                 unreachable.insert(format!("the audit log no longer says where copies of {id} have gone"));
@@ -62,21 +69,80 @@ pub(super) async fn erase(call: Call, EraseFiles { selection }: EraseFiles) -> R
         }
     }
 
+    let view = call.node.view();
     let mut files = Vec::new();
-    for (location, id) in copies {
+    let mut by_file = BTreeMap::<_, Vec<_>>::new();
+    for (location, id) in &copies {
+        let storage = &location.storage;
         unreachable.insert(format!(
-            "any backup, snapshot or earlier object version of storage {}",
-            location.storage
+            "any backup, snapshot or earlier object version of storage {storage}"
         ));
-        files.extend(
-            erase_copy(&call, location, id.as_deref(), selection.dry_run)
-                .boxed()
-                .await,
-        );
+
+        let entry = ArchiveEntry::parse(&view, location);
+        if let Some(ArchiveEntry { original, .. }) = &entry
+            && !copies.contains_key(original)
+            && is_present(&call, original).boxed().await
+        {
+            unreachable.insert(format!(
+                "the file that is now at {original}; delete it, and then erase again"
+            ));
+        }
+
+        let file = id.clone().or_else(|| entry?.tracking_id).ok_or(location);
+        by_file.entry(file).or_default().push((location, id.as_deref()));
+    }
+    for copies in by_file.into_values() {
+        files.extend(erase_file(&call, &copies, selection.dry_run).boxed().await);
     }
 
     let unreachable = unreachable.into_iter().collect();
     Ok(Erasure { files, unreachable })
+}
+
+/// Returns whether the caller can see a file at `location` on a storage of ours.
+async fn is_present(call: &Call, location: &StoragePath) -> bool {
+    let view = call.node.view();
+    let is_own = view
+        .storages
+        .get(&location.storage)
+        .is_some_and(|storage| !storage.spec.is_remote());
+    if !is_own || check(call, &call.caller, location, FileAccess::Inspect).is_err() {
+        return false;
+    }
+
+    let Ok(files) = admin_files(call) else { return false };
+    files.look_up(&mut describe(call, location.clone(), None)).await.is_ok()
+}
+
+/// Erases the `copies` of one file. If one of them must stay, as under a legal hold, they all do.
+async fn erase_file(call: &Call, copies: &[(&StoragePath, Option<&str>)], is_dry_run: bool) -> Vec<FileResult> {
+    let erase_all = async |is_dry_run| {
+        let mut results = Vec::new();
+        for (location, id) in copies {
+            results.extend(erase_copy(call, (*location).clone(), *id, is_dry_run).boxed().await);
+        }
+        results
+    };
+
+    let mut planned = erase_all(true).await;
+    match planned.iter().find(|result| result.error.is_some()).cloned() {
+        None if is_dry_run => planned,
+        None => erase_all(false).await,
+        Some(refusal) => {
+            for result in planned.iter_mut().filter(|result| result.error.is_none()) {
+                result.error.clone_from(&refusal.error);
+                result.hint.clone_from(&refusal.hint);
+            }
+            if !is_dry_run {
+                // The attempt is recorded, and is refused in the same way.
+                let id = copies.iter().find(|(location, _)| **location == refusal.location);
+                erase_copy(call, refusal.location, id.and_then(|(_, id)| *id), false)
+                    .boxed()
+                    .await;
+            }
+            planned
+        }
+    }
 }
 
 /// Adds the copies of `ids` in the archive, and returns the IDs that have any. The audit index knows only some of them.
@@ -113,6 +179,51 @@ async fn add_archived(
         .collect())
 }
 
+/// Fails while a partner's hold covers `file`, wherever its copies are, or while a resend needs it.
+fn check_erasable(view: &View, file: &TrackedFile, now: UnixMillis) -> Result<(), Problem> {
+    let refuse = |detail: String, hint| Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint(hint));
+
+    // A copy in the archive says exactly until when we had the file.
+    let is_in_folder = file.copies.iter().any(|copy| !is_archived(&copy.location.path));
+    let period = file.arrived_at..if is_in_folder {
+        now
+    } else {
+        file.arrived_at + Duration::from_millis(1)
+    };
+
+    let rules = ArchiveRules::new(view);
+    let mut partners = file.partners.iter().filter_map(|name| view.partners.get(name));
+    if let Some(hold) = partners.find_map(|partner| rules.hold(Some(partner.id), &period)) {
+        let detail = format!(
+            "{} is under the legal hold \"{}\", so nothing was erased",
+            file.name, hold.reason
+        );
+        return refuse(detail, "an owner lifts it with `argosy partner hold lift`");
+    }
+
+    let is_resending = |delivery: &Delivery| delivery.resent_at.is_some() && delivery.state <= TrackingState::Waiting;
+    if file.deliveries.iter().any(is_resending) {
+        let detail = format!("{} is being sent again, so nothing was erased", file.name);
+        return refuse(detail, "give that up with `argosy file skip` first");
+    }
+    Ok(())
+}
+
+/// Names the deleted partners and accounts among whose files a copy of `file` may be.
+fn kept_folders(call: &Call, file: &TrackedFile) -> Vec<String> {
+    let view = call.view();
+    let removals = view.operational.removals.values();
+    let later = removals.filter(|removal| file.arrived_at <= removal.deleted_at);
+    later
+        .map(|removal| {
+            format!(
+                "any copy among the files of the deleted {}, which `argosy partner purge` deletes",
+                removal.owner
+            )
+        })
+        .collect()
+}
+
 fn add_tracked(view: &View, file: &TrackedFile, copies: &mut Copies, unreachable: &mut BTreeSet<String>) {
     let is_own = |location: &StoragePath| {
         let storage = view.storages.get(&location.storage);
@@ -143,7 +254,7 @@ fn add_tracked(view: &View, file: &TrackedFile, copies: &mut Copies, unreachable
     for download in &file.downloads {
         unreachable.insert(format!("{}, which {} has downloaded", file.name, download.account));
     }
-    if file.state == argosy_events::tracking::TrackingState::Rejected {
+    if file.state == TrackingState::Rejected {
         unreachable.insert(format!("any copy of {} in the quarantine of a scanner", file.name));
     }
 }

@@ -85,7 +85,8 @@ fn matches(filter: &ArchiveFilter, name: Option<&PathPattern>, file: &stored::Ar
             || own.to_lowercase().contains(&pattern.text)
             || pattern.matches(&own)
     };
-    (filter.reason.is_empty() || filter.reason.contains(&entry.reason)) && name.is_none_or(has_name)
+    let wanted = &filter.reason;
+    (wanted.is_empty() || wanted.contains(&entry.reason)) && name.is_none_or(has_name)
 }
 
 async fn list(
