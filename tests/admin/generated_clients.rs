@@ -75,14 +75,13 @@ impl Project {
 
     fn command(&self, line: &str) -> Command {
         let tools = target_dir().join("test-tools");
-        let folders = ["openapi/bin", "openapi/node_modules/.bin", "nodejs/bin", "/usr/bin"];
+        let own = ["openapi/bin", "openapi/node_modules/.bin"].map(|folder| tools.join(folder));
+        let inherited = std::env::var_os("PATH").unwrap();
+        let folders = own.into_iter().chain(std::env::split_paths(&inherited));
 
         let mut command = process::command("/usr/bin/env");
         command.args(line.split(' ')).current_dir(self.cluster.path("project"));
-        command.env(
-            "PATH",
-            std::env::join_paths(folders.map(|folder| tools.join(folder))).unwrap(),
-        );
+        command.env("PATH", std::env::join_paths(folders).unwrap());
         command.env(
             "ARGOSY_URL",
             format!("https://{}", self.cluster.nodes[0].socket_addr(ADMIN_PORT)),

@@ -251,6 +251,7 @@ impl Victim {
         for parameter in parameters.filter(|parameter| parameter["in"] == "query" && !path.ends_with("/diff")) {
             let value = match parameter["name"].as_str().unwrap() {
                 "account" | "actor" | "group" | "name" | "storage" | "tenant" | "transfer" => name.to_owned(),
+                "path" if path == "/api/v1/archive" => format!("files:/{name}"),
                 "path" => format!("/{name}"),
                 "revision" => self.revision.to_string(),
                 "dry_run" | "with_credentials" => "true".to_owned(),

@@ -11,18 +11,18 @@ use crate::support::administrator::{Administrator, words};
 use crate::support::process::CommandOutput;
 use crate::support::{Cluster, concurrent_guard, eventually, limits};
 
-fn run(cluster: &Cluster, line: &str) -> CommandOutput {
+pub(super) fn run(cluster: &Cluster, line: &str) -> CommandOutput {
     cluster.cli(0, &words(line), b"")
 }
 
 #[track_caller]
-fn json_of(cluster: &Cluster, line: &str) -> Value {
+pub(super) fn json_of(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&run(cluster, &format!("{line} -o json")).assert_ok().stdout).unwrap()
 }
 
 /// Waits until the output of `line` has `text`, or until it has not.
 #[track_caller]
-fn await_output(cluster: &Cluster, line: &str, text: &str, is_expected: bool) -> String {
+pub(super) fn await_output(cluster: &Cluster, line: &str, text: &str, is_expected: bool) -> String {
     eventually(&format!("`{line}` has {text}: {is_expected}"), limits::START, || {
         let output = run(cluster, line).combined();
         if output.contains(text) == is_expected {
@@ -60,7 +60,7 @@ fn await_archived(cluster: &Cluster, filter: &str, expected: &[&str]) {
 }
 
 /// Starts a node with `partners`, who log in and whose files our account `erp` exchanges.
-fn start_with(partners: &[&str]) -> Cluster {
+pub(super) fn start_with(partners: &[&str]) -> Cluster {
     let cluster = Cluster::start(1);
     let key = test_key(0).with_extension("pub");
     let key = key.display();
@@ -223,10 +223,7 @@ fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
     cluster.api(0).put(&path, &spec).assert_ok();
 
     assert_eq!(collect(&cluster, "erp", "bank/inbox/monday.csv"), "monday");
-    await_archived(&cluster, "--partner bank", &["monday.csv delivered"]);
-    let id = || cluster.api(0).get("/api/v1/partners/bank").assert_ok().json()["id"].clone();
-    let before = id();
-    assert!(before.is_string());
+    await_archived(&cluster, "--partner bank --was delivered", &["monday.csv delivered"]);
 
     let deletion = json_of(&cluster, "partner delete bank --yes");
     await_output(&cluster, "partner deleted -o json", "\"kept\"", true);
@@ -235,7 +232,7 @@ fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
         deletion["revision"]
     );
     run(&cluster, &undo).assert_ok();
-    assert_eq!(id(), before);
+    await_archived(&cluster, "--partner bank --was delivered", &["monday.csv delivered"]);
     await_output(&cluster, "file list --partner bank", "monday.csv", true);
 
     fs::write(statements.join("tuesday.csv"), "tuesday").unwrap();

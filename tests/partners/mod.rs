@@ -4,6 +4,7 @@ mod alerts;
 mod archive;
 mod create;
 mod delete;
+mod doubts;
 pub mod lifecycle;
 pub mod our_side;
 mod rotate;

@@ -444,8 +444,8 @@ fn tenant_has_its_own_archive_whose_files_follow_a_new_key() {
         }
     }
 
-    let keys: Value = serde_json::from_str(&run("storage key list -o json")).unwrap();
-    let old_key = keys["objects"][0]["name"].as_str().unwrap();
+    let encryption = cluster.api(0).get("/api/v1/storages/files/encryption").json();
+    let old_key = encryption["key"].as_str().unwrap();
     run("storage rotate-key files");
     let destroy = format!("storage key destroy {old_key} --yes");
     cluster.back_up("second.backup");

@@ -164,7 +164,7 @@ pub(crate) fn confine<'a>(
         | Event::TransferRetrying { file, .. }
         | Event::TransferFailed { file, .. }
         | Event::TransferInDoubt { file, .. }
-        | Event::TransferHeld { file }
+        | Event::TransferHeld { file, .. }
         | Event::TransferReleased { file, .. }
         | Event::TransferResending { file, .. } => {
             boundary.limit_pending(&mut file.pending);

@@ -92,6 +92,13 @@ values! {
     SourceAction, PresentedCertificate
 }
 
+/// Release 0.1.0 had only one reason, and did not name it.
+impl Decode for argosy_model::hold::HoldReason {
+    fn decode(line: &Line<'_>, name: &str) -> Option<Self> {
+        Some(line.get(name).unwrap_or_default())
+    }
+}
+
 /// Implements [`Decode`] for structs that are flattened. It does not compile unless all their fields are listed.
 macro_rules! flattened {
     ($($type:ident { $($field:ident),* })*) => {$(

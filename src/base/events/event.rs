@@ -174,7 +174,7 @@ impl Event {
             | Self::TransferRetrying { file, .. }
             | Self::TransferFailed { file, .. }
             | Self::TransferInDoubt { file, .. }
-            | Self::TransferHeld { file }
+            | Self::TransferHeld { file, .. }
             | Self::TransferReleased { file, .. }
             | Self::TransferResending { file, .. } => Some(file),
             _ => None,
@@ -1426,12 +1426,13 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
-    /// A transfer with `require_release` holds a file until an administrator releases it.
+    /// A transfer holds a file until an administrator releases it. `hold` is `release` or `cancelled`.
     #[event(495, "transfer-held", Info, Success)]
     #[sentence(Always, "Transfer {transfer} holds {file} until it is released", "{file} waits to be released")]
     TransferHeld {
         #[serde(flatten)]
         file: TransferredFile,
+        hold: argosy_model::hold::HoldReason,
     },
     /// The administrator `released_by` has released a held file. Only content with this `sha256` is delivered.
     #[event(496, "transfer-released", Info, Success)]

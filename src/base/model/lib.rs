@@ -12,6 +12,7 @@ pub mod endpoints;
 pub mod events;
 pub mod expansion;
 pub mod health;
+pub mod hold;
 pub mod identity;
 pub mod ids;
 pub mod ingress;

@@ -41,8 +41,7 @@ pub fn explain(view: &View, id: &str, alert: &Alert, files: Files<'_>) -> Explan
 
     // An error about a file can contain its name.
     let hides_detail = matches!(files, Files::Counted) && !alert.cause.is_outage();
-    let repeats_summary = alert.cause == Cause::Held;
-    let has_detail = !alert.detail.detail.is_empty() && !hides_detail && !repeats_summary;
+    let has_detail = !alert.detail.detail.is_empty() && !hides_detail;
 
     Explanation {
         cause: Some(alert.cause),
@@ -53,6 +52,16 @@ pub fn explain(view: &View, id: &str, alert: &Alert, files: Files<'_>) -> Explan
         next_at,
         detail: has_detail.then(|| alert.detail.to_string()),
         remedies: wording.remedies(),
+    }
+}
+
+/// Says what a file that `transfer` holds is waiting for.
+pub fn end_of_hold(transfer: Option<&argosy_model::catalog::Transfer>) -> &'static str {
+    match transfer {
+        Some(transfer) if !transfer.require_release => {
+            "Nothing is sent until its sender uploads the rest or all of it, or an administrator releases it"
+        }
+        _ => "Nothing is sent until an administrator other than the sender releases it",
     }
 }
 
@@ -219,7 +228,12 @@ impl Wording<'_> {
             Cause::Incomplete => "Nothing moves until the missing files arrive, or the open file is closed",
             Cause::TemporaryName => "Nothing moves until the name is changed; the content may be incomplete",
             Cause::LoginFailed => "This ends with the next successful login",
-            Cause::Held => "Nothing is sent until an administrator other than the sender releases it",
+            Cause::Held => end_of_hold(
+                self.view
+                    .transfers
+                    .get(&self.alert.subject.name)
+                    .map(|transfer| &transfer.spec),
+            ),
             Cause::Paused => "Nothing moves until the pause is ended",
             Cause::Manual => "Nothing moves until you start a run",
             Cause::Uncollected => "This ends with the download",

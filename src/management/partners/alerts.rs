@@ -216,7 +216,7 @@ pub fn concerns_transfer(alert: &Alert, name: &Name, transfer: &Transfer) -> boo
     alert.transfers.contains(name) || is_on_route(&alert.subject, name, transfer, &transfer.destinations)
 }
 
-/// Returns what an alert that is not dismissed means for the health of a partner.
+/// Returns what an alert means for the health of a partner.
 pub fn severity(cause: Cause, state: AlertState) -> CheckResult {
     let is_minor = matches!(
         cause,

@@ -128,14 +128,22 @@ impl Facts {
         let mut hidden = Vec::new();
         for (id, alert) in alerts {
             let is_repeated = is_misconfigured && alert.cause == Cause::Misconfigured;
-            if is_repeated || alert.state() == AlertState::Dismissed {
+            let is_dismissed = alert.state() == AlertState::Dismissed;
+            if is_repeated || is_dismissed && !alert.cause.strands_files() {
                 continue;
             }
 
-            if self.alerts.covers(&alert.subject) {
-                assessment.alerts.push(self.alerts.describe(id, alert));
-            } else {
+            if !self.alerts.covers(&alert.subject) {
                 hidden.push(severity(alert.cause, alert.state()));
+            } else if is_dismissed {
+                let summary = self.alerts.describe(id, alert).explanation.summary;
+                let message = Message::hinted(
+                    summary,
+                    "its alert was dismissed; see `argosy alert list --state dismissed`",
+                );
+                problems.push(Check::new(&alert.subject, Warning, message));
+            } else {
+                assessment.alerts.push(self.alerts.describe(id, alert));
             }
         }
 

@@ -92,7 +92,7 @@ fn without_random_suffix(name: &str) -> Option<&str> {
 /// Returns whether clients create the file `name` for themselves: for metadata, as a lock, or to test their access.
 pub(super) fn is_auxiliary(name: &str) -> bool {
     const NAMES: [&str; 4] = [".ds_store", "thumbs.db", "ehthumbs.db", "desktop.ini"];
-    const PREFIXES: [&str; 2] = ["._", "~$"];
+    const PREFIXES: [&str; 3] = ["._", "~$", ".~lock."];
     const TESTS: [&str; 6] = [
         "awsprogrammaticaccesstestobject",
         "writetest",

@@ -535,8 +535,8 @@ impl Progress {
                 InDoubtRule::Resend => keep_max(&mut self.trouble, report(Waiting, reason)),
             },
             Event::TransferRetrying { reason, .. } => keep_max(&mut self.trouble, report(Waiting, reason)),
-            Event::TransferHeld { .. } => {
-                let reason = "the file waits to be released".to_owned();
+            Event::TransferHeld { hold, .. } => {
+                let reason = hold.doubt().unwrap_or("the file waits to be released").to_owned();
                 keep_max(&mut self.trouble, report(Waiting, &reason));
                 keep_max(&mut self.held, stamp);
             }

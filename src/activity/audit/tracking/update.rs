@@ -279,7 +279,7 @@ impl<'a> Update<'a> {
             ])?;
 
             self.failures.add_file(&id, &row);
-            if indexed.is_none() && !row.partners.is_empty() {
+            if indexed.is_none() {
                 unfinished::update_stored(db, &id, &row)?;
             }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_model::catalog::tables::change_requests::Person;
 use argosy_model::catalog::{ObjectKey, Pause};
 use argosy_model::clock::UnixMillis;
+use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::error::{Message, explained};
@@ -213,6 +214,8 @@ pub enum TransferCommand {
         id: String,
         /// Only to this destination.
         destination: Option<String>,
+        /// The administrator who asks for it. Release 0.1.0 does not say.
+        actor: Option<String>,
     },
     /// Changes recorded files, and replies with [`TransferReply::Changed`].
     Change {
@@ -392,6 +395,9 @@ pub struct HeldFile {
     pub sha256: String,
     /// When the transfer began to hold it.
     pub since: UnixMillis,
+    /// Why it does.
+    #[serde(default)]
+    pub reason: HoldReason,
     /// Its tracking ID.
     pub tracking_id: Option<String>,
     /// Who has uploaded it, if that is known.

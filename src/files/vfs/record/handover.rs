@@ -6,6 +6,7 @@ use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::tables::file_records::{FileRecord, Progress};
 use argosy_model::catalog::{AfterDelivery, StoragePath, Transfer, TransferMode, TransferSource, View};
 use argosy_model::clock::UnixMillis;
+use argosy_model::hold::{HoldReason, looks_cancelled};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use serde::{Deserialize, Serialize};
@@ -118,18 +119,44 @@ pub(super) fn folder_of(place: &StoragePath) -> StoragePath {
 }
 
 impl Inner {
-    /// Returns when the file of `record` is handed over at the latest, or `None` if no transfer selects it.
-    pub(crate) fn handover_time(&self, record: &FileRecord) -> Option<UnixMillis> {
-        let view = (self.view)();
-        let find = self.hooks.pending_transfers?;
-        let pending = find(&view, &record.place, record.progress.size, self.clock.now());
+    fn transfers_taking<'a>(&self, view: &'a View, record: &FileRecord) -> Vec<&'a Transfer> {
+        let Some(find) = self.hooks.pending_transfers else {
+            return Vec::new();
+        };
 
-        let handover = Handover::from(record.progress);
+        let pending = find(view, &record.place, record.progress.size, self.clock.now());
         let transfers = pending
             .iter()
             .filter_map(|pending| view.transfers.get(&pending.transfer));
-        let due = transfers.map(|transfer| handover.due(&transfer.spec.source)).min()?;
+        transfers.map(|transfer| &transfer.spec).collect()
+    }
+
+    /// Returns when the file of `record` is handed over at the latest, or `None` if no transfer selects it.
+    pub(crate) fn handover_time(&self, record: &FileRecord) -> Option<UnixMillis> {
+        let view = (self.view)();
+        let handover = Handover::from(record.progress);
+
+        let transfers = self.transfers_taking(&view, record).into_iter();
+        let due = transfers.map(|transfer| handover.due(&transfer.source)).min()?;
         Some(due - PUBLICATION_TIME)
+    }
+
+    /// Returns whether the file of `record` looks cancelled, and every transfer that selects it holds it for that reason.
+    pub(crate) fn holds_as_cancelled(&self, record: &FileRecord) -> bool {
+        let size = record.progress.size;
+        if !record.progress.has_arrived || !looks_cancelled(size) {
+            return false;
+        }
+
+        let view = (self.view)();
+        let is_own_storage = view
+            .storages
+            .get(&record.place.storage)
+            .is_some_and(|storage| !storage.spec.is_remote());
+        let holds = |transfer: &&Transfer| transfer.hold_reason(size, is_own_storage) == Some(HoldReason::Cancelled);
+
+        let transfers = self.transfers_taking(&view, record);
+        !transfers.is_empty() && transfers.iter().all(holds)
     }
 
     pub(crate) fn announce_arrival(&self, storage: &Name, arrival: FileArrival) {

@@ -275,6 +275,29 @@ impl OpContext {
         Some(())
     }
 
+    /// Undoes [`note_use`](Self::note_use) for an upload that has turned out to be another file.
+    pub(crate) async fn forget_use(&self, location: &Location, earlier: Progress) -> Option<()> {
+        let known = self.inner.records.at(&stored_at(location)?)?;
+        let connection = self.connection_hash();
+
+        // The transfers keep the latest use that they have heard of, so this must count as a later arrival.
+        let progress = Progress {
+            named: self.inner.clock.now(),
+            ..earlier
+        };
+        let restore = |record: &FileRecord| {
+            let is_last_use = record.progress.named == earlier.named && record.progress.connection == Some(connection);
+            (is_last_use && record.progress != earlier).then(|| FileRecord {
+                progress,
+                ..record.clone()
+            })
+        };
+
+        let record = self.inner.records.update(&known.id, restore).await.ok()??;
+        self.inner.announce_progress(&record);
+        Some(())
+    }
+
     /// Tells the transfers that a file of `size` bytes has arrived. A rename finishes it.
     pub(crate) fn note_arrival(&self, place: &StoragePath, size: u64, is_renamed: bool) {
         let now = self.inner.clock.now();

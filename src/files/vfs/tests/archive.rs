@@ -161,7 +161,7 @@ async fn file_expires_after_the_period_of_its_partner_unless_it_is_held() {
     let set_partner = |mut spec: Value| {
         spec["folders"] = json!([{"storage": "disk", "path": "/alice"}]);
         let partner = object("acme", serde_json::from_value(spec).unwrap());
-        fixture.update_view(|view| drop(view.partners.insert(name("acme"), partner)));
+        fixture.update_view(|view| view.partners.insert(name("acme"), partner));
     };
     set_partner(json!({"archive_period": "400d"}));
     fixture.set_account("bob", account("/bob"));

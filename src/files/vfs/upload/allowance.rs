@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use argosy_model::access::Access;
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::tables::file_records::Stage;
+use argosy_model::catalog::tables::file_records::{Progress, Stage};
 use argosy_model::path::VirtualPath;
 use argosy_records::{Known, Table};
 use argosy_storage::{Attributes, FileType, FileVersion, Location, MountedPath, Policy};
@@ -49,7 +49,7 @@ pub(crate) struct Allowance {
     purpose: Purpose,
     pub location: Location,
     known: Known,
-    /// Set if the upload has arrived and is not empty.
+    /// Set if the upload has arrived, is not empty and looks whole.
     pub acknowledged: Option<AcknowledgedContent>,
     /// `None` once another file has been found at the location.
     version: Mutex<Option<FileVersion>>,
@@ -58,6 +58,11 @@ pub(crate) struct Allowance {
 impl Allowance {
     pub fn version(&self) -> Option<FileVersion> {
         *self.version.lock()
+    }
+
+    /// Returns how far the sender was with the file before this operation.
+    pub fn earlier_progress(&self) -> Progress {
+        self.known.record.progress
     }
 
     /// Returns whether the file is empty, and only reserves its name.
@@ -104,8 +109,15 @@ impl OpContext {
             self.inner.records.catch_up(),
             self.stat_stored(location.mounted.clone())
         );
-        let file = file.ok().filter(|file| file.file_type == FileType::File)?;
-        let known = self.inner.record_of(&location, FileVersion::of(&file))?;
+        let mut file = file.ok().filter(|file| file.file_type == FileType::File)?;
+        let mut known = self.inner.record_of(&location, FileVersion::of(&file))?;
+
+        // A sender that comes back at once can be faster than the publication.
+        if matches!(known.record.stage, Stage::HandedOver { .. }) && self.inner.holds_as_cancelled(&known.record) {
+            self.inner.settle(&known.id).await.ok()?;
+            file = self.stat_stored(location.mounted.clone()).await.ok()?;
+            known = self.inner.record_of(&location, FileVersion::of(&file))?;
+        }
 
         let progress = known.record.progress;
         let is_allowed = match purpose {
@@ -119,7 +131,10 @@ impl OpContext {
             return None;
         }
 
-        let is_acknowledged = purpose == Purpose::Change && progress.has_arrived && file.size > 0;
+        let is_acknowledged = purpose == Purpose::Change
+            && progress.has_arrived
+            && file.size > 0
+            && !self.inner.holds_as_cancelled(&known.record);
         let allowance = Arc::new(Allowance {
             purpose,
             location,
@@ -132,6 +147,7 @@ impl OpContext {
     }
 
     /// Returns whether the account has uploaded the file of `known`, which it calls `path`, and has not handed it over.
+    /// A file that looks cancelled stays its own.
     pub(crate) fn may_change(&self, access: &Access, known: &Known, path: &VirtualPath) -> bool {
         let record = &known.record;
         if Some(record.sender_id) != self.sender_id() {
@@ -140,6 +156,7 @@ impl OpContext {
 
         let handover_time = match record.stage {
             Stage::Open { .. } => return true,
+            Stage::Published { .. } if self.inner.holds_as_cancelled(record) => return self.inner.records.can_commit(),
             Stage::HandedOver { .. } | Stage::Published { is_handed_over: false } => self.inner.handover_time(record),
             _ => return false,
         };

@@ -32,14 +32,20 @@ impl AcknowledgedContent {
     }
 }
 
-fn different_file() -> VfsError {
-    VfsError::Forbidden(Message::hinted(
-        "a different file with this name is waiting to be processed",
-        "remove that file first to correct it, or use another name",
-    ))
-}
-
 impl OpContext {
+    /// Returns the error for another file than that of `allowance`. The attempt does not make that one wait longer.
+    fn refuse_different_file(&self, allowance: &Allowance) -> VfsError {
+        let context = self.clone();
+        let location = allowance.location.clone();
+        let earlier = allowance.earlier_progress();
+        tokio::spawn(async move { context.forget_use(&location, earlier).await });
+
+        VfsError::Forbidden(Message::hinted(
+            "a different file with this name is waiting to be processed",
+            "remove that file first to correct it, or use another name",
+        ))
+    }
+
     /// Returns the upload that an open file is about to replace or continue under an allowance.
     fn retried_upload(&self) -> Option<(&Allowance, &AcknowledgedContent)> {
         let allowance = self.allowances.last()?;
@@ -75,7 +81,7 @@ impl OpContext {
 
         let stored = reader.read_bulk(offset, length).await?;
         if stored.as_ref() != &data[..length] {
-            return Err(different_file());
+            return Err(self.refuse_different_file(allowance));
         }
         Ok(())
     }
@@ -83,7 +89,7 @@ impl OpContext {
     /// Fails if a file of `size` bytes is shorter than the retried upload.
     pub(crate) fn check_retry_size(&self, size: u64) -> Result<(), VfsError> {
         match self.retried_upload() {
-            Some((_, content)) if size < content.size => Err(different_file()),
+            Some((allowance, content)) if size < content.size => Err(self.refuse_different_file(allowance)),
             _ => Ok(()),
         }
     }

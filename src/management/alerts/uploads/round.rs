@@ -222,23 +222,28 @@ impl<'a> Round<'a> {
         })
     }
 
-    /// Returns the partner's account that has uploaded `placed`, or the storage if an administrator has put it into a
-    /// partner's folder. The partner's contacts get no mail about the latter.
+    /// Returns the account that has uploaded `placed`, or the storage if an administrator has. Unless the account is a
+    /// partner's, the file must be in a partner's folder, and the partner's contacts get no mail about it.
     fn subject_of_stored(&self, placed: &Placement) -> Option<Subject> {
         let tracking = &placed.tracking;
-        if tracking.administrator().is_none() {
-            let name = Name::parse(tracking.sender.as_deref()?).ok()?;
-            return self.watched_account(&name, Some(tracking.sender_id?));
-        }
-
         let location = &placed.copy.location;
-        let partner = self.view.partner_at(location)?;
-        let storage = self.subject(&ObjectKey::new(Kind::Storage, &location.storage), None)?;
 
+        let subject = if tracking.administrator().is_some() {
+            self.subject(&ObjectKey::new(Kind::Storage, &location.storage), None)?
+        } else {
+            let name = Name::parse(tracking.sender.as_deref()?).ok()?;
+            let account = self.subject(&ObjectKey::new(Kind::Account, &name), Some(tracking.sender_id?))?;
+            if account.partner.is_some() {
+                return account.is_watched.then_some(account);
+            }
+            account
+        };
+
+        let partner = self.view.partner_at(location)?;
         partner.spec.enabled.then(|| Subject {
             partner: Some(partner.name.clone()),
             is_watched: true,
-            ..storage
+            ..subject
         })
     }
 

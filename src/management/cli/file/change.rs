@@ -251,9 +251,14 @@ fn describe_held(found: &BTreeMap<Name, Vec<RecordedFile>>) -> String {
         let held = file.held.as_ref()?;
         let sender = held.sender.as_deref().unwrap_or("an unknown sender");
         let size = compact_size(file.size);
+        let doubt = held
+            .reason
+            .doubt()
+            .map(|doubt| format!(": {doubt}"))
+            .unwrap_or_default();
         Some(
             one_line(&format!(
-                "{} ({size}) from {sender}, SHA-256 {}",
+                "{} ({size}) from {sender}, SHA-256 {}{doubt}",
                 file.path, held.sha256
             )) + "\n",
         )

@@ -12,11 +12,7 @@ pub const LONG_PACKET_BYTES: usize = 20 * 1024;
 /// Maximum length of one READ or WRITE, in bytes.
 pub const MAX_TRANSFER_BYTES: u32 = 255 * 1024;
 /// Maximum WRITE length advertised in limits@openssh.com, in bytes.
-///
-/// The OpenSSH client reads each chunk of its file into a buffer that starts 16 bytes after a page boundary. On AMD Zen
-/// 3, that copy is four times slower if the source is page-aligned. With a length in whole KiB, every fourth chunk
-/// would be.
-pub const ADVERTISED_WRITE_BYTES: u32 = MAX_TRANSFER_BYTES - 32;
+pub const ADVERTISED_WRITE_BYTES: u32 = argosy_model::hold::UPLOAD_BLOCK_BYTES;
 /// Maximum number of open files and folders per channel.
 pub const MAX_HANDLES: usize = 1_000;
 /// Maximum number of in-flight requests per channel.

@@ -100,8 +100,8 @@ impl TransferRun {
             TransferCommand::List { state, after, limit } => {
                 self.list(state, after, limit).await.map(TransferReply::Files)
             }
-            TransferCommand::Resend { id, destination } => self
-                .resend(&config, &id, destination.as_deref())
+            TransferCommand::Resend { id, destination, actor } => self
+                .resend(&config, &id, destination.as_deref(), actor)
                 .await
                 .map(TransferReply::Resending),
             TransferCommand::Change { action, paths } => {

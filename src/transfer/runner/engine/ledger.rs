@@ -7,6 +7,7 @@ use argosy_api::transfers::FileState;
 use argosy_delivery::{Hold, Record, Stage};
 use argosy_events::tracking::{DeliverySource, Tracking};
 use argosy_model::clock::UnixMillis;
+use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use async_trait::async_trait;
@@ -124,6 +125,9 @@ pub(super) struct FileDetails {
     /// Set once the file has been held for a release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Release>,
+    /// The administrator who has asked to send the file again, and so counts as its sender.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resent_by: Option<String>,
 }
 
 /// The content for which a release is or was awaited.
@@ -132,6 +136,8 @@ pub(super) struct Release {
     pub sha256: String,
     pub held_at: UnixMillis,
     pub is_granted: bool,
+    #[serde(default)]
+    pub reason: HoldReason,
 }
 
 /// Where any run finds the only copy of a remote file. It is committed before the file is downloaded.
@@ -177,6 +183,7 @@ impl FileDetails {
             troubled_since: None,
             is_in_use: false,
             release: None,
+            resent_by: None,
             arrived: file
                 .marker
                 .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),

@@ -36,6 +36,7 @@ impl FileRow {
         Some(HeldFile {
             sha256: release.sha256.clone(),
             since: release.held_at,
+            reason: release.reason,
             tracking_id: tracking.map(|tracking| tracking.id.clone()),
             sender: tracking.and_then(|tracking| tracking.sender.clone()),
         })
@@ -49,7 +50,7 @@ impl TransferRun {
         config.as_ref().is_none_or(|config| config.spec.require_release)
     }
 
-    /// Continues with the held files if `config` requires no release.
+    /// Looks at the held files again if `config` requires no release.
     pub(super) fn resume_held_files(&self, config: &Config) {
         if config.spec.require_release || self.queue.load().unreleased == 0 {
             return;
@@ -77,7 +78,7 @@ impl TransferRun {
 
             let refusal = if !has_id || !has_hash || held.held_at > requested_at {
                 TransferError::Replaced(row.file.path.clone())
-            } else if self.may_have_sent(config, &request.person, &row).await? {
+            } else if config.spec.require_release && self.may_have_sent(config, &request.person, &row).await? {
                 TransferError::OwnFile(row.file.path.clone())
             } else {
                 orders.push((key, held.clone()));
@@ -115,6 +116,12 @@ impl TransferRun {
 
     /// Returns whether `person` may be the sender of the file.
     async fn may_have_sent(&self, config: &Config, person: &Person, row: &FileRow) -> Result<bool, TransferError> {
+        let view = (self.node.views)();
+        if let Some(name) = &row.file.resent_by
+            && person.may_have_sent(&view, &format!("{ADMINISTRATOR_SENDER}{name}"))
+        {
+            return Ok(true);
+        }
         let Some(tracking) = &row.file.tracking else {
             return Ok(false);
         };
@@ -127,7 +134,6 @@ impl TransferRun {
             return Err(not_indexed(NotIndexed));
         }
 
-        let view = (self.node.views)();
         let mut senders = Vec::from_iter(tracking.sender.clone());
         if let Some(tracked) = tracked {
             senders.extend(tracked.sender);

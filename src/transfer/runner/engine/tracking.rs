@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use argosy_api::transfers::{FileAction, FileState, TransferError};
-use argosy_delivery::Record;
+use argosy_delivery::{Record, Stage};
 use argosy_events::tracking::{Delivery, FileCopy, LocationRole, Placement, TrackedFile, Tracking, TrackingState};
 use argosy_events::{Event, FileOrigin, TransferredFile};
 use argosy_model::catalog::{AfterDelivery, Kind, ObjectKey, OverwriteRule, StoragePath, TransferDestination};
@@ -162,6 +162,7 @@ impl TransferRun {
         config: &Config,
         id: &str,
         destination: Option<&str>,
+        actor: Option<String>,
     ) -> Result<Vec<String>, TransferError> {
         if config.spec.batch.zip.is_some()
             || config
@@ -232,9 +233,10 @@ impl TransferRun {
         // Plan every resend before queuing any, so that nothing is queued unless everything can be.
         let mut orders = BTreeMap::new();
         for deliveries in by_source.values() {
-            let order = self
+            let mut order = self
                 .plan_resend(config, &file, deliveries, by_source.len() == 1)
                 .await?;
+            order.row.file.resent_by.clone_from(&actor);
             orders.insert(order.row.key(), order);
         }
 
@@ -282,6 +284,67 @@ impl TransferRun {
         Ok(())
     }
 
+    /// Returns the record of `file` with new attempts, if exactly `deliveries` were skipped. Unlike a copy that is sent again,
+    /// the file then leaves the source.
+    async fn revive_skipped(
+        &self,
+        file: &TrackedFile,
+        deliveries: &[&Delivery],
+    ) -> Result<Option<FileRow>, TransferError> {
+        let source = &deliveries[0].source;
+        let skipped = file.deliveries.iter().filter(|delivery| {
+            delivery.transfer == self.name && delivery.source == *source && delivery.state == TrackingState::Skipped
+        });
+        if !skipped.eq(deliveries.iter().copied()) {
+            return Ok(None);
+        }
+
+        let key = FileKey::new(&source.location.storage, &source.location.path);
+        let Some(mut row) = self.ledger.file(key).await.map_err(failed)? else {
+            return Ok(None);
+        };
+        let is_same_file = row.file.tracking.as_ref().is_some_and(|own| own.id == file.id);
+        if !is_same_file || row.state() != FileState::Skipped || row.record.stage != Stage::Sending {
+            return Ok(None);
+        }
+
+        // The recipient may have the file, so an earlier release does not count.
+        row.file.release = None;
+        row.record.release();
+        Ok(Some(row))
+    }
+
+    /// Returns the copies of `file` from which `deliveries` can be repeated.
+    fn resendable_copies<'a>(
+        &self,
+        file: &'a TrackedFile,
+        deliveries: &[&Delivery],
+        is_only_source: bool,
+    ) -> Vec<&'a FileCopy> {
+        let source = &deliveries[0].source;
+
+        // Consider only the copies within this transfer's tenant. The file may have others that the tenant must not
+        // read.
+        let view = (self.node.views)();
+        let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
+        let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
+        let is_readable = |copy: &&FileCopy| visible.as_ref().is_none_or(|view| view.is_in_tenant(&copy.location));
+        let is_candidate = |copy: &&FileCopy| {
+            let original = ArchiveEntry::parse(&view, &copy.location).map(|entry| entry.original);
+            let name = original.as_ref().unwrap_or(&copy.location).path.file_name();
+            copy.location == source.location
+                || copy.role != LocationRole::Delivered && (is_only_source || name == source.location.path.file_name())
+        };
+        let mut copies: Vec<_> = file.copies.iter().filter(is_readable).filter(is_candidate).collect();
+        // A copy that was restored to where the file had been delivered is no source.
+        copies.retain(|copy| {
+            !deliveries
+                .iter()
+                .any(|delivery| delivery.target.as_ref() == Some(&copy.location))
+        });
+        copies
+    }
+
     /// Plans to repeat `deliveries`, which have the same source. Unless `is_only_source`, the file has several parts.
     async fn plan_resend(
         &self,
@@ -303,26 +366,7 @@ impl TransferRun {
         let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
         event.resend = true;
 
-        // Consider only the copies within this transfer's tenant. The file may have others that the tenant must not
-        // read.
-        let view = (self.node.views)();
-        let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
-        let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
-        let is_readable = |copy: &&FileCopy| visible.as_ref().is_none_or(|view| view.is_in_tenant(&copy.location));
-        let is_candidate = |copy: &&FileCopy| {
-            let original = ArchiveEntry::parse(&view, &copy.location).map(|entry| entry.original);
-            let name = original.as_ref().unwrap_or(&copy.location).path.file_name();
-            copy.location == source.location
-                || copy.role != LocationRole::Delivered && (is_only_source || name == source.location.path.file_name())
-        };
-        let mut copies: Vec<_> = file.copies.iter().filter(is_readable).filter(is_candidate).collect();
-        // A copy that was restored to where the file had been delivered is no source.
-        copies.retain(|copy| {
-            !deliveries
-                .iter()
-                .any(|delivery| delivery.target.as_ref() == Some(&copy.location))
-        });
-
+        let copies = self.resendable_copies(file, deliveries, is_only_source);
         let resends = copies
             .iter()
             .map(|copy| FileKey::of_resend(&copy.location.storage, &copy.location.path));
@@ -376,6 +420,14 @@ impl TransferRun {
         }
 
         event.destinations = deliveries.iter().map(|delivery| delivery.destination.clone()).collect();
+        if let Some(row) = self.revive_skipped(file, deliveries).await? {
+            return Ok(ResendOrder {
+                row,
+                event,
+                is_retry: false,
+            });
+        }
+
         for copy in copies.into_iter().filter(|copy| copy.size == source.size) {
             let StoragePath { storage, path } = &copy.location;
             if self.partners.check_location(&copy.location).is_err() {

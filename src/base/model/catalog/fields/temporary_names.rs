@@ -13,7 +13,7 @@ use crate::catalog::FieldError;
 const RESERVED_PREFIX: &[u8] = b".argosy-";
 
 /// The documentation of file events names the client behind each pattern.
-const DEFAULT_PATTERNS: [(Syntax, &str); 15] = [
+const DEFAULT_PATTERNS: [(Syntax, &str); 16] = [
     (Syntax::Glob, "*.filepart"),
     (Syntax::Glob, "*.partial"),
     (Syntax::Glob, "*.part"),
@@ -25,6 +25,7 @@ const DEFAULT_PATTERNS: [(Syntax, &str); 15] = [
     (Syntax::Glob, ".in.*"),
     (Syntax::Glob, ".goutputstream-*"),
     (Syntax::Glob, "~$*"),
+    (Syntax::Glob, ".~lock.*"),
     (Syntax::Glob, "._*"),
     (Syntax::Glob, ".DS_Store"),
     (Syntax::Glob, "Thumbs.db"),
@@ -82,6 +83,7 @@ mod tests {
             "A.TMP",
             ".in.a.csv",
             "~$a.docx",
+            ".~lock.prices.csv#",
             "._a.csv",
             ".argosy-a",
         ] {

@@ -81,6 +81,11 @@ impl Cause {
         self <= Self::Blocked
     }
 
+    /// Returns whether files wait on a route until a person acts. Dismissing the alert does not make that well.
+    pub fn strands_files(self) -> bool {
+        matches!(self, Self::Held | Self::InDoubt | Self::Paused | Self::Manual)
+    }
+
     /// Returns the cause that identifies an alert. An outage stays the same one when its error changes.
     pub fn family(self) -> Self {
         if self.is_outage() { Self::Blocked } else { self }

@@ -116,6 +116,42 @@ async fn send(user: &User, how: &str, content: &'static [u8]) -> Result<(), VfsE
 }
 
 #[tokio::test]
+async fn refused_upload_does_not_make_the_waiting_file_wait_longer() {
+    let inbox = Inbox::new();
+    inbox.alice.upload("/a", b"status 1").await.unwrap();
+    let first = *inbox.announced.lock().last().unwrap();
+
+    inbox.wait(20).await;
+    inbox.alice.upload("/a", b"status 2").await.unwrap_err();
+    while inbox.announced.lock().iter().max().unwrap().used != first.used {
+        tokio::task::yield_now().await;
+    }
+
+    inbox.wait(10).await;
+    assert_eq!(inbox.stored_names(), ["a"]);
+}
+
+#[tokio::test]
+async fn only_its_sender_can_replace_a_file_that_looks_cancelled() {
+    const BLOCK: usize = argosy_model::hold::UPLOAD_BLOCK_BYTES as usize;
+
+    for (size, is_held) in [
+        (BLOCK, true),
+        (2 * BLOCK, true),
+        (BLOCK + 1, false),
+        (256 * 1024, false),
+    ] {
+        let inbox = Inbox::new();
+        inbox.alice.upload("/a", &vec![1; size]).await.unwrap();
+        inbox.leave(Departure::Logout).await;
+        inbox.wait(3600).await;
+
+        inbox.bob.upload("/a", b"other").await.unwrap_err();
+        assert_eq!(inbox.alice.upload("/a", b"whole").await.is_ok(), is_held, "{size}");
+    }
+}
+
+#[tokio::test]
 async fn waiting_upload_is_replaced_only_by_a_retry() {
     for how in ["truncate", "rewrite", "resize by name", "rename"] {
         for (content, is_retry) in [

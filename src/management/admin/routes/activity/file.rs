@@ -234,6 +234,7 @@ async fn resend_one(call: &Call, selection: &ResendSelection, replacements: &[Re
             let command = TransferCommand::Resend {
                 id: id.clone(),
                 destination: selection.destination.clone(),
+                actor: Some(call.caller.to_string()),
             };
             options::find(&call.view().transfers, transfer)?;
             match crate::routes::automation::transfer::execute(call, transfer, command).await {

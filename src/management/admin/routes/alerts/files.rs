@@ -11,6 +11,7 @@ use argosy_model::catalog::{
     CronSchedule, Kind, Object, ObjectKey, Operation, StoragePath, Transfer, TransferDestination, TransferMode, View,
 };
 use argosy_model::clock::UnixMillis;
+use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
 use argosy_partners::alerts::{AlertEntry, AlertReader, is_on_route};
 use argosy_partners::folders::may_download;
@@ -64,7 +65,12 @@ impl Pending<'_> {
     }
 
     fn is_held(&self) -> bool {
-        self.transfer.spec.require_release && self.delivery.awaits_release
+        self.hold_reason().is_some()
+    }
+
+    fn hold_reason(&self) -> Option<HoldReason> {
+        let reason = self.transfer.spec.hold_reason(self.delivery.source.size, true)?;
+        self.delivery.awaits_release.then_some(reason)
     }
 
     fn place(&self) -> Place<'_> {
@@ -190,11 +196,6 @@ impl<'a> Explainer<'a> {
             if place.reason.is_some() || !alert.files.first().is_some_and(|first| place.is(first)) {
                 explanation.detail = place.reason.map(str::to_owned);
             }
-        }
-
-        // The reason would repeat the summary.
-        if alert.cause == Cause::Held {
-            explanation.detail = None;
         }
 
         if alert.state() == AlertState::Dismissed {
@@ -374,14 +375,13 @@ impl<'a> Explainer<'a> {
     /// Explains a delivery that waits to be released, even if its alert has not begun yet.
     fn held(&self, pending: &Pending<'_>) -> Explanation {
         let place = pending.place();
-        if let Some(explanation) = self.by_alert(&place, &[Cause::Held], &[pending.transfer_key()]) {
-            return explanation;
-        }
+        let by_alert = self.by_alert(&place, &[Cause::Held], &[pending.transfer_key()]);
+        let next = argosy_reports::alerts::end_of_hold(Some(&pending.transfer.spec));
 
-        let next = "Nothing is sent until an administrator other than the sender releases it";
         Explanation {
             cause: Some(Cause::Held),
-            ..waiting("The file waits to be released", next, place.since)
+            detail: pending.hold_reason().and_then(HoldReason::doubt).map(str::to_owned),
+            ..by_alert.unwrap_or_else(|| waiting("The file waits to be released", next, place.since))
         }
     }
 

@@ -103,7 +103,7 @@ impl Attempt<'_> {
 
         if self.run.queue.state(self.key) != Some(FileState::Active) {
             let is_unreleased = record.hold == Some(Hold::Unreleased);
-            if is_unreleased && !self.config.spec.require_release {
+            if is_unreleased && self.hold_reason().is_none() {
                 return self.end_hold(record).boxed().await.map(|()| Duration::ZERO);
             }
 

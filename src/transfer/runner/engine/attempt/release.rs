@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_delivery::{Content, Fault, FaultKind, Fenced, Hold, Outcome, Record, Records};
 use argosy_events::{Event, TransferredFile};
+use argosy_model::hold::HoldReason;
 use argosy_util::error::Message;
 use futures_util::FutureExt;
 use tokio::sync::OnceCell;
@@ -26,9 +27,15 @@ pub(super) struct ReleaseCheck {
 }
 
 impl Attempt<'_> {
+    /// Returns why the file needs a release, if it does.
+    pub(super) fn hold_reason(&self) -> Option<HoldReason> {
+        let is_upload = self.is_file() && self.resend().is_none() && !self.source.endpoint().is_remote();
+        self.config.spec.hold_reason(self.file.version.size, is_upload)
+    }
+
     /// Fails unless the content may go to the destination `key`. After that, reading any other content fails.
     pub(super) async fn check_release(&self, key: &str, content: Content<'_>) -> Result<(), Fault> {
-        if !self.config.spec.require_release || self.has_only_markers() {
+        if self.hold_reason().is_none() || self.has_only_markers() {
             return Ok(());
         }
         if self.is_batch() {
@@ -67,18 +74,20 @@ impl Attempt<'_> {
         if self.release_check.has_failed.load(Ordering::Relaxed)
             && let Some(sha256) = self.release_check.sha256.get()
             && let Some(mut record) = self.record.committed()
+            && let Some(hold) = self.hold_reason()
         {
             self.record.set_release(Release {
                 sha256: sha256.clone(),
                 held_at: self.run.node.clock.now(),
                 is_granted: false,
+                reason: hold,
             });
             record.hold = Some(Hold::Unreleased);
-            record.error = None;
+            record.error = hold.doubt().map(str::to_owned);
             self.save(Some(&record)).await?;
 
             let file = self.describe(None);
-            (self.run.node.record)(Event::TransferHeld { file });
+            (self.run.node.record)(Event::TransferHeld { file, hold });
 
             // The option may have been turned off during the attempt.
             if !self.run.requires_release() {
@@ -93,6 +102,7 @@ impl Attempt<'_> {
     /// Commits that the file is no longer held. Its next attempt checks the release.
     pub(super) async fn end_hold(&self, mut record: Record<Handle>) -> Result<(), Fenced> {
         record.release();
+        record.error = None;
         self.save(Some(&record)).await
     }
 

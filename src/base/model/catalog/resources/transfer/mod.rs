@@ -31,6 +31,7 @@ use crate::catalog::{
 };
 use crate::clock::UnixMillis;
 use crate::expansion::ExpansionLimit;
+use crate::hold::{HoldReason, looks_cancelled};
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
@@ -376,21 +377,33 @@ impl Transfer {
         self.batch != TransferBatch::default() || self.destinations.iter().any(TransferDestination::has_batch_marker)
     }
 
-    fn validate_release(&self) -> Result<(), FieldError> {
-        if !self.require_release {
-            return Ok(());
-        }
-
-        let reason = if self.mode == TransferMode::Retention {
-            "cannot be combined with `mode: retention`, which delivers nothing"
-        } else if self.has_batches() {
-            "cannot be combined with batches, because each file is released on its own"
-        } else if self.source.strict_order {
-            "cannot be combined with `source.strict_order`, because files are delivered in the order of their release"
+    /// Returns why a file of `size` bytes in the source is held, if it is. Unless `is_upload`, no client has stored it there.
+    pub fn hold_reason(&self, size: u64, is_upload: bool) -> Option<HoldReason> {
+        if is_upload && looks_cancelled(size) && self.obstacle_to_holds().is_none() {
+            Some(HoldReason::Cancelled)
         } else {
-            return Ok(());
-        };
-        Err(FieldError::new("require_release", reason))
+            self.require_release.then_some(HoldReason::Release)
+        }
+    }
+
+    /// Returns why this transfer cannot hold a file, as it applies to `require_release`.
+    fn obstacle_to_holds(&self) -> Option<&'static str> {
+        if self.mode == TransferMode::Retention {
+            Some("cannot be combined with `mode: retention`, which delivers nothing")
+        } else if self.has_batches() {
+            Some("cannot be combined with batches, because each file is released on its own")
+        } else if self.source.strict_order {
+            Some("cannot be combined with `source.strict_order`, because files are delivered in the order of their release")
+        } else {
+            None
+        }
+    }
+
+    fn validate_release(&self) -> Result<(), FieldError> {
+        match self.obstacle_to_holds() {
+            Some(reason) if self.require_release => Err(FieldError::new("require_release", reason)),
+            _ => Ok(()),
+        }
     }
 
     fn refuse_unused_fields(&self) -> Result<(), FieldError> {

@@ -8,7 +8,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_catalog::rules::files::FileAccess;
 use argosy_events::Event;
 use argosy_events::tracking::{Delivery, TrackedFile, Tracking, TrackingState};
-use argosy_model::catalog::archive::{ArchiveEntry, DAY, day_of};
+use argosy_model::catalog::archive::{ArchiveEntry, ArchiveRules, DAY, day_of};
 use argosy_model::catalog::{StoragePath, View};
 use argosy_model::clock::UnixMillis;
 use argosy_vfs::VfsError;
