@@ -191,7 +191,7 @@ install_java_clients() {
 install_openapi_tools() {
     local folder="$target/test-tools/openapi" python=(openapi-python-client==0.29.1 openapi-spec-validator==0.9.0)
     # The generator uses the compiler API that TypeScript 7 no longer has.
-    local node=(@hey-api/openapi-ts@0.99.0 typescript@5.9.3 tsx@4.23.18 @types/node@26.6.13)
+    local node=(@hey-api/openapi-ts@0.99.0 typescript@6.0.3 tsx@4.23.18 @types/node@26.6.13)
     [ "$(cat "$folder/installed" 2>/dev/null)" = "${python[*]} ${node[*]}" ] && return 0
     rm -rf "$folder"
     python3 -m venv "$folder" && "$folder/bin/pip" install -q "${python[@]}" &&

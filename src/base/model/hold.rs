@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The length of a write that SFTP clients are told to use, in bytes.
+/// The length of a write that we advertise to SFTP clients, in bytes.
 ///
 /// A client that is cancelled closes its file after a whole write. So this must be a length of which the size of a real
 /// file is no more often a multiple than chance has it.

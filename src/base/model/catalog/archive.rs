@@ -48,7 +48,7 @@ pub enum ArchiveReason {
     Replaced,
     /// Its sender has removed or replaced it before a transfer took it.
     Withdrawn,
-    /// Its sender has sent all of it, but was not told that it had arrived.
+    /// Its sender has sent all of it, but it was not acknowledged.
     Refused,
     /// A scanner has found malware in it.
     Infected,

@@ -242,7 +242,7 @@ impl Draft {
         precondition: Precondition,
     ) -> Result<Box<Published>, VfsError> {
         let prepare = async {
-            self.context.check_retry_size(self.size())?;
+            self.context.check_retry_size(self.size()).await?;
 
             if self.deferred != AttributeChange::default() {
                 file.set_attributes(&self.deferred).await?;

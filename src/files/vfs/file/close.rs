@@ -141,7 +141,7 @@ impl OpenFileInner {
         let check = async {
             self.check_commit()?;
             if upload.is_retry() {
-                upload.check_retry_size(self.file.attributes().await?.size)?;
+                upload.check_retry_size(self.file.attributes().await?.size).await?;
             }
             upload.scan(self.writer()?).await?;
             upload.recheck_allowance().boxed().await

@@ -1,8 +1,10 @@
 //! Tests of what the archive keeps, and of how it gives way on a full disk.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::ObjectId;
 use argosy_model::catalog::archive::ArchiveReason::{self, Deleted, Delivered, Replaced, Withdrawn};
 use argosy_model::catalog::testing::object;
 use serde_json::{Value, json};
@@ -160,7 +162,8 @@ async fn file_expires_after_the_period_of_its_partner_unless_it_is_held() {
     let fixture = Fixture::new();
     let set_partner = |mut spec: Value| {
         spec["folders"] = json!([{"storage": "disk", "path": "/alice"}]);
-        let partner = object("acme", serde_json::from_value(spec).unwrap());
+        let mut partner = object("acme", serde_json::from_value(spec).unwrap());
+        Arc::make_mut(&mut partner).id = ObjectId::parse("7-a").unwrap();
         fixture.update_view(|view| view.partners.insert(name("acme"), partner));
     };
     set_partner(json!({"archive_period": "400d"}));

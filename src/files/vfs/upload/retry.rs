@@ -34,11 +34,8 @@ impl AcknowledgedContent {
 
 impl OpContext {
     /// Returns the error for another file than that of `allowance`. The attempt does not make that one wait longer.
-    fn refuse_different_file(&self, allowance: &Allowance) -> VfsError {
-        let context = self.clone();
-        let location = allowance.location.clone();
-        let earlier = allowance.earlier_progress();
-        tokio::spawn(async move { context.forget_use(&location, earlier).await });
+    async fn refuse_different_file(&self, allowance: &Allowance) -> VfsError {
+        Box::pin(self.forget_use(&allowance.location, allowance.earlier_progress())).await;
 
         VfsError::Forbidden(Message::hinted(
             "a different file with this name is waiting to be processed",
@@ -81,15 +78,15 @@ impl OpContext {
 
         let stored = reader.read_bulk(offset, length).await?;
         if stored.as_ref() != &data[..length] {
-            return Err(self.refuse_different_file(allowance));
+            return Err(self.refuse_different_file(allowance).await);
         }
         Ok(())
     }
 
     /// Fails if a file of `size` bytes is shorter than the retried upload.
-    pub(crate) fn check_retry_size(&self, size: u64) -> Result<(), VfsError> {
+    pub(crate) async fn check_retry_size(&self, size: u64) -> Result<(), VfsError> {
         match self.retried_upload() {
-            Some((allowance, content)) if size < content.size => Err(self.refuse_different_file(allowance)),
+            Some((allowance, content)) if size < content.size => Err(self.refuse_different_file(allowance).await),
             _ => Ok(()),
         }
     }
@@ -110,7 +107,7 @@ impl OpContext {
         let attributes = file.attributes().await?;
         verifying.check_allowance(&attributes);
         own.version().ok_or(VfsError::Denied(Operation::Overwrite))?;
-        self.check_retry_size(attributes.size)?;
+        self.check_retry_size(attributes.size).await?;
 
         for offset in (0..content.size).step_by(BULK_READ_BYTES) {
             let data = file.read_bulk(offset, BULK_READ_BYTES).await?;

@@ -123,9 +123,7 @@ async fn refused_upload_does_not_make_the_waiting_file_wait_longer() {
 
     inbox.wait(20).await;
     inbox.alice.upload("/a", b"status 2").await.unwrap_err();
-    while inbox.announced.lock().iter().max().unwrap().used != first.used {
-        tokio::task::yield_now().await;
-    }
+    assert_eq!(inbox.announced.lock().iter().max().unwrap().used, first.used);
 
     inbox.wait(10).await;
     assert_eq!(inbox.stored_names(), ["a"]);
