@@ -278,6 +278,9 @@ impl<'a> Site<'a> {
         assert_eq!(self.archived(&place)[0]["reason"], "infected");
         assert!(self.download(&format!("--archived {place}")) == content);
         self.run(&format!("file restore {place}")).assert_failed();
+
+        // The erasure must name this file.
+        self.sftp(&format!("put {} sftp-rm/f", self.small));
     }
 
     /// Erases the account's archive. `sizes` returns the size of each stored file, by its name.
@@ -286,7 +289,6 @@ impl<'a> Site<'a> {
         let before = large();
         assert!(before.len() > WAYS.len());
 
-        self.sftp(&format!("put {} sftp-rm/f", self.small));
         let preview = self.run(&format!("file erase {} --dry-run", self.home())).assert_ok();
         assert!(preview.stdout.contains(&format!("now at {}", self.place("sftp-rm"))));
         assert_eq!(large(), before);

@@ -74,6 +74,8 @@ fn held_file_is_released_only_by_another_person() {
     fixture.await_events("transfer-held", 3);
     assert_eq!(names(&fixture.path("out")), ["a"]);
 
-    colleague.run(&format!("file release --transfer {name} --all"));
+    let release_all = format!("file release --transfer {name} --all");
+    colleague.assert_refused(&release_all, "you may have sent");
+    Administrator::create(&cluster, &format!("{name}-third"), "--role operator").run(&release_all);
     await_file(&fixture.path("out/b"), b"2");
 }

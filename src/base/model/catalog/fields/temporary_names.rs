@@ -9,11 +9,12 @@ use super::pattern::{Scope, Syntax};
 use super::restrictions::{deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::FieldError;
 
-/// Starts the names of Argosy's own work files. No transfer takes such a file, so it is temporary with any patterns.
-const RESERVED_PREFIX: &[u8] = b".argosy-";
+/// These start the names of Argosy's own work files, and of LibreOffice's locks, which name a user and a computer. No
+/// transfer takes such a file, so it is temporary with any patterns.
+const PRIVATE_PREFIXES: [&[u8]; 2] = [b".argosy-", b".~lock."];
 
 /// The documentation of file events names the client behind each pattern.
-const DEFAULT_PATTERNS: [(Syntax, &str); 16] = [
+const DEFAULT_PATTERNS: [(Syntax, &str); 15] = [
     (Syntax::Glob, "*.filepart"),
     (Syntax::Glob, "*.partial"),
     (Syntax::Glob, "*.part"),
@@ -25,7 +26,6 @@ const DEFAULT_PATTERNS: [(Syntax, &str); 16] = [
     (Syntax::Glob, ".in.*"),
     (Syntax::Glob, ".goutputstream-*"),
     (Syntax::Glob, "~$*"),
-    (Syntax::Glob, ".~lock.*"),
     (Syntax::Glob, "._*"),
     (Syntax::Glob, ".DS_Store"),
     (Syntax::Glob, "Thumbs.db"),
@@ -39,7 +39,8 @@ pub struct TemporaryNames(Arc<[Pattern]>);
 impl TemporaryNames {
     /// Returns whether `name`, the last component of a path, is temporary.
     pub fn contains(&self, name: &[u8]) -> bool {
-        name.starts_with(RESERVED_PREFIX) || self.0.iter().any(|pattern| pattern.matches(name))
+        PRIVATE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            || self.0.iter().any(|pattern| pattern.matches(name))
     }
 
     pub(crate) fn validate(&self) -> Result<(), FieldError> {
