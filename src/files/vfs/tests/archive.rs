@@ -41,7 +41,10 @@ impl SmallDisk {
         assert!(command.status().unwrap().success(), "this test must run as root");
 
         let fixture = Fixture::in_folder(tempfile::tempdir_in(mount.0.path()).unwrap());
-        fixture.set_account("bob", account("/bob"));
+        let mut bob = object("bob", account("/bob"));
+        Arc::make_mut(&mut bob).id = ObjectId::parse("7-b").unwrap();
+        fixture.update_view(|view| view.accounts.insert(name("bob"), bob));
+
         let alice = User::alice(&fixture);
         Self {
             bob: User::new(&fixture, &alice.vfs, "bob"),

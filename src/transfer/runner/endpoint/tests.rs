@@ -433,7 +433,8 @@ async fn s3_publishes_once() {
     for flavor in [Flavor::Minio, Flavor::coordinated()] {
         let bucket = ObjectServer::shared(flavor).bucket();
         check_storage(Fixture::new(bucket.spec()), Probe::Published).await;
-        assert!(bucket.multipart_uploads().is_empty() && bucket.keys(".argosy").is_empty());
+        let is_archived = |key: &String| key.starts_with(".argosy-archive/");
+        assert!(bucket.multipart_uploads().is_empty() && bucket.keys(".argosy").iter().all(is_archived));
     }
 }
 
