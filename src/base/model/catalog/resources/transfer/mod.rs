@@ -393,7 +393,9 @@ impl Transfer {
         } else if self.has_batches() {
             Some("cannot be combined with batches, because each file is released on its own")
         } else if self.source.strict_order {
-            Some("cannot be combined with `source.strict_order`, because files are delivered in the order of their release")
+            Some(
+                "cannot be combined with `source.strict_order`, because files are delivered in the order of their release",
+            )
         } else {
             None
         }
