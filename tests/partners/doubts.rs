@@ -50,7 +50,8 @@ fn cancelled_upload_is_held_until_its_sender_or_an_operator_decides() {
 
     upload(&cluster, "acme", "inbox/repeated", "another export");
     let resume = format!("reput {} inbox/continued", cluster.path("export").display());
-    login(&cluster, "acme").sftp(&resume).assert_ok();
+    login(&cluster, "acme").sftp(&resume).assert_failed();
+    upload(&cluster, "acme", "inbox/continued", &content);
     run(&cluster, &format!("file release {released}")).assert_ok();
 
     assert_eq!(collect(&cluster, "erp", "acme/inbox/repeated"), "another export");

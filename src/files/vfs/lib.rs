@@ -413,7 +413,11 @@ impl Vfs {
         options: &OpenOptions,
         denied: VfsError,
     ) -> Result<OpenFile, VfsError> {
-        let allowance = context.allow(Purpose::Change, path).await.ok_or(denied)?;
+        let allowance = context.allow(Purpose::Change, path).await;
+        // Nothing shows that further data belongs to the same file as the part that is held.
+        let allowance = allowance.filter(|allowance| options.truncate || !allowance.is_held);
+        let allowance = allowance.ok_or(denied)?;
+
         context.note_use(&allowance.location).await;
         Self::open_file(context, path, options).await
     }

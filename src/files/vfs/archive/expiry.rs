@@ -7,7 +7,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::search::{Archive, Holding};
+use super::search::{Archive, OwnerFolder};
 use crate::{Vfs, VfsError};
 
 /// Number of files that are removed at the same time.
@@ -39,10 +39,10 @@ impl Archive {
             }
 
             // One folder that cannot be removed must not keep the others.
-            for holding in self.holdings(view, &folder).await? {
-                let is_held = rules.hold(holding.owner, &(day..day + DAY)).is_some();
-                if !is_held && rules.expiry(holding.owner, day) <= now {
-                    result = result.and(self.expire_holding(&holding, day, now).await);
+            for owned in self.owner_folders(view, &folder).await? {
+                let is_held = rules.hold(owned.owner, &(day..day + DAY)).is_some();
+                if !is_held && rules.expiry(owned.owner, day) <= now {
+                    result = result.and(self.expire_owner_folder(&owned, day, now).await);
                 }
             }
             result = result.and(self.remove_if_empty(&folder).await);
@@ -50,8 +50,8 @@ impl Archive {
         result
     }
 
-    async fn expire_holding(&self, holding: &Holding, day: UnixMillis, now: UnixMillis) -> Result<(), VfsError> {
-        let mut walk = self.walk(holding.folder.clone());
+    async fn expire_owner_folder(&self, owned: &OwnerFolder, day: UnixMillis, now: UnixMillis) -> Result<(), VfsError> {
+        let mut walk = self.walk(owned.folder.clone());
         let mut count = 0;
 
         // A hold or a longer period also applies to a removal that has begun.
@@ -60,7 +60,7 @@ impl Archive {
         {
             if !files.is_empty() {
                 let rules = ArchiveRules::new(&view);
-                files.retain(|file| file.hold(&rules).is_none() && rules.expiry(holding.owner, day) <= now);
+                files.retain(|file| file.hold(&rules).is_none() && rules.expiry(owned.owner, day) <= now);
             }
             count += files.len() as u64;
             self.destroy_all(files.into_iter().map(|file| file.location.path).collect())
@@ -75,7 +75,7 @@ impl Archive {
         if count > 0 {
             self.caller.inner.journal.record(Event::ArchiveExpired {
                 storage: self.base.storage.clone(),
-                path: holding.folder.clone(),
+                path: owned.folder.clone(),
                 files: count,
             });
         }

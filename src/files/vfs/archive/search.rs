@@ -59,7 +59,7 @@ pub(super) struct Archive {
 }
 
 /// The folder of one owner on one day.
-pub(super) struct Holding {
+pub(super) struct OwnerFolder {
     pub folder: VirtualPath,
     pub owner: Option<ObjectId>,
     /// Whether release 0.1.0 has written it, so that its paths do not start with the storage.
@@ -187,18 +187,18 @@ impl Archive {
     }
 
     /// Returns the folders in that of a day.
-    pub async fn holdings(&self, view: &View, day: &VirtualPath) -> Result<Vec<Holding>, VfsError> {
-        let mut holdings = Vec::new();
+    pub async fn owner_folders(&self, view: &View, day: &VirtualPath) -> Result<Vec<OwnerFolder>, VfsError> {
+        let mut owner_folders = Vec::new();
         for entry in self.subfolders(day).await? {
             let name = String::from_utf8_lossy(&entry.name);
             let owner = view.owner_of_archive_folder(&name);
-            holdings.push(Holding {
+            owner_folders.push(OwnerFolder {
                 folder: child(day, &entry.name)?,
                 is_of_transfer: name != owner_folder(owner),
                 owner,
             });
         }
-        Ok(holdings)
+        Ok(owner_folders)
     }
 
     async fn search_day(
@@ -209,17 +209,17 @@ impl Archive {
         accepts: &(dyn Fn(&ArchivedFile) -> bool + Sync),
         found: &mut Vec<ArchivedFile>,
     ) -> Result<(), VfsError> {
-        for holding in self.holdings(view, day).await? {
-            if search.owner.is_some() && search.owner != holding.owner {
+        for owned in self.owner_folders(view, day).await? {
+            if search.owner.is_some() && search.owner != owned.owner {
                 continue;
             }
 
             // The path can be that of a file, whose name is another one here.
-            let mut walk = self.walk(holding.folder.clone());
+            let mut walk = self.walk(owned.folder.clone());
             if let Some(path) = &search.path
-                && !holding.is_of_transfer
+                && !owned.is_of_transfer
             {
-                let storage = child(&holding.folder, path.storage.as_str().as_bytes())?;
+                let storage = child(&owned.folder, path.storage.as_str().as_bytes())?;
                 let Some(inner) = path.path.rebase(&VirtualPath::root(), &storage) else {
                     continue;
                 };

@@ -49,6 +49,8 @@ pub(crate) struct Allowance {
     purpose: Purpose,
     pub location: Location,
     known: Known,
+    /// Whether the upload is held because it looks cancelled.
+    pub is_held: bool,
     /// Set if the upload has arrived, is not empty and looks whole.
     pub acknowledged: Option<AcknowledgedContent>,
     /// `None` once another file has been found at the location.
@@ -131,14 +133,13 @@ impl OpContext {
             return None;
         }
 
-        let is_acknowledged = purpose == Purpose::Change
-            && progress.has_arrived
-            && file.size > 0
-            && !self.inner.holds_as_cancelled(&known.record);
+        let is_held = self.inner.holds_as_cancelled(&known.record);
+        let is_acknowledged = purpose == Purpose::Change && progress.has_arrived && file.size > 0 && !is_held;
         let allowance = Arc::new(Allowance {
             purpose,
             location,
             known,
+            is_held,
             acknowledged: is_acknowledged.then(|| AcknowledgedContent::new(file.size)),
             version: Mutex::new(Some(FileVersion::of(&file))),
         });

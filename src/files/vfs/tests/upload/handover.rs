@@ -145,6 +145,7 @@ async fn only_its_sender_can_replace_a_file_that_looks_cancelled() {
         inbox.wait(3600).await;
 
         inbox.bob.upload("/a", b"other").await.unwrap_err();
+        assert!(inbox.alice.open("/a", &resuming()).await.is_err(), "{size}");
         assert_eq!(inbox.alice.upload("/a", b"whole").await.is_ok(), is_held, "{size}");
     }
 }
