@@ -171,7 +171,7 @@ async def main():
     os.chdir(ARGS["folder"])
     warnings.simplefilter("ignore")
     logging.disable()
-    issue("ca")
+    issue("ca", "-addext", "keyUsage=keyCertSign")
     issue("other-ca")
     write_account_key()
     leaf = ["-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE", "-addext"]

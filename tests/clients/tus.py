@@ -3,7 +3,9 @@
 import base64
 import io
 import time
+from unittest import mock
 
+from requests import Session
 from tusclient.client import TusClient
 from tusclient.exceptions import TusCommunicationError, TusUploadFailed
 
@@ -24,13 +26,15 @@ class InterruptedBody(io.BytesIO):
         return super().read(size)
 
 
-class InterruptedFile(io.BytesIO):
-    """A file whose second chunk is interrupted."""
+def interrupt_second_chunk(send):
+    """Returns a replacement for `send`, the method by which a session sends a PATCH."""
 
-    def read(self, size=-1):
-        is_second_chunk = self.tell() == CHUNK_SIZE
-        chunk = super().read(size)
-        return InterruptedBody(chunk) if is_second_chunk else chunk
+    def patch(session, url, data, headers, **options):
+        if headers["upload-offset"] == str(CHUNK_SIZE):
+            data = InterruptedBody(data if isinstance(data, bytes) else data.read())
+        return send(session, url, data=data, headers=headers, **options)
+
+    return patch
 
 
 def resume(client, url):
@@ -49,9 +53,10 @@ def resume(client, url):
 credentials = base64.b64encode(("%s:%s" % (ARGS["account"], ARGS["password"])).encode()).decode()
 first, second = [TusClient(url, headers={"Authorization": "Basic " + credentials}) for url in ARGS["urls"]]
 with open(ARGS["file"], "rb") as file:
-    source = InterruptedFile(file.read())
+    source = io.BytesIO(file.read())
 interrupted = first.uploader(file_stream=source, chunk_size=CHUNK_SIZE, metadata={"path": ARGS["path"]})
-expect_error(interrupted.upload, "an interrupted request", TusUploadFailed)
+with mock.patch.object(Session, "patch", interrupt_second_chunk(Session.patch)):
+    expect_error(interrupted.upload, "an interrupted request", TusUploadFailed)
 check_equal(interrupted.offset, CHUNK_SIZE, "offset acknowledged before the interruption")
 resumed = resume(second, "%s/%s" % (second.url, interrupted.url.rsplit("/", 1)[1]))
 check(CHUNK_SIZE <= resumed.offset < 2 * CHUNK_SIZE, "unexpected resume offset %d" % resumed.offset)

@@ -58,7 +58,9 @@ fn modern_policy_passes_audit_and_accepts_modern_clients() {
     let service = Service::create(&shared, &json!({"ssh": {"policy": "modern"}}));
     for node in 0..shared.nodes.len() {
         let login = service.login(&account, node);
-        let found = audit_findings(pinned_ssh_audit(), &login, &["[fail]", "[warn]"]);
+        let mut found = audit_findings(pinned_ssh_audit(), &login, &["[fail]", "[warn]"]);
+        // Every type of host key that we have gets this warning.
+        found.retain(|line| !(line.starts_with("(key)") && line.contains("post-quantum attacks")));
         assert!(found.is_empty(), "{found:#?}");
         login.python("login.py", json!({})).assert_ok();
         login.python("idle_asyncssh.py", json!({"once": true})).assert_ok();

@@ -208,7 +208,9 @@ impl TestCa {
     /// Issues a certificate for the DNS name or IP address `host`, as `server.crt` and `server.key` in `folder`.
     pub fn write_server_certificate(&self, host: &str, folder: &std::path::Path) {
         let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new([host.to_owned()]).unwrap();
+        let mut params = CertificateParams::new([host.to_owned()]).unwrap();
+        // Python verifies strictly, and refuses a certificate without it.
+        params.use_authority_key_identifier_extension = true;
         let certificate = params.signed_by(&key, &self.0).unwrap();
         std::fs::write(folder.join("server.crt"), certificate.pem()).unwrap();
         std::fs::write(folder.join("server.key"), key.serialize_pem()).unwrap();
