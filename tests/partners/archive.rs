@@ -249,3 +249,18 @@ fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
     .assert_ok();
     assert_eq!(collect(&cluster, "erp", "bank/inbox/monday.csv"), "monday");
 }
+
+#[test]
+fn alert_says_that_the_archive_has_given_way() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+    upload(&cluster, "acme", "inbox/order.csv", "order");
+    await_archived(&cluster, "", &["order.csv delivered"]);
+
+    run(&cluster, "storage set files --reserve 1000TiB --wait").assert_ok();
+    let put = format!("put {} inbox/next.csv", cluster.path("upload").display());
+    login(&cluster, "acme").sftp(&put).assert_failed();
+
+    await_archived(&cluster, "", &[]);
+    await_output(&cluster, "alert list --cause evicted", "archive", true);
+}

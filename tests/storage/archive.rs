@@ -1,5 +1,6 @@
 //! Destroys a file in every way that there is, gets it back from the archive, and then erases it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -284,6 +285,23 @@ impl<'a> Site<'a> {
     }
 
     /// Erases the account's archive. `sizes` returns the size of each stored file, by its name.
+    fn assert_uploads_that_end_together_are_all_kept(&self) {
+        const UPLOADS: usize = 8;
+        self.sftp("mkdir race");
+
+        std::thread::scope(|scope| {
+            for size in 1..=UPLOADS {
+                let arguments = format!("-X PUT --data-binary {}", "x".repeat(size));
+                scope.spawn(move || self.api(&arguments, "race/f"));
+            }
+        });
+        self.sftp("rm race/f");
+
+        let archived = self.archived(&self.place("race"));
+        let sizes = BTreeSet::from_iter(archived.iter().map(|file| file["size"].as_u64().unwrap()));
+        assert_eq!(sizes.len(), UPLOADS, "{sizes:?}");
+    }
+
     fn assert_erasure_leaves_nothing(&self, sizes: impl Fn() -> Vec<(String, usize)>) {
         let large = || Vec::from_iter(sizes().into_iter().filter(|(_, size)| *size >= SIZE));
         let before = large();
@@ -341,6 +359,7 @@ fn check_bucket(flavor: Flavor, is_encrypted: bool) {
     let site = Site::new(&cluster, bucket::STORAGE);
     site.assert_each_way_is_undone(WAYS);
     site.assert_infected_file_stays_in_the_archive();
+    site.assert_uploads_that_end_together_are_all_kept();
     site.assert_erasure_leaves_nothing(|| {
         let size = |key: String| (key.clone(), files.get(&key).unwrap_or_default().len());
         files.keys("").into_iter().map(size).collect()

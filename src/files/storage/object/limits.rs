@@ -4,6 +4,9 @@ use std::time::Duration;
 
 const MIB: u64 = 1024 * 1024;
 
+/// Number of uploads to one name that can end at the same moment, and all be archived.
+pub const MAX_RACES: usize = 32;
+
 /// Maximum length of a key in S3 and GCS. Azure allows as many characters.
 pub const MAX_KEY_BYTES: usize = 1024;
 /// Maximum length of one name, as on POSIX file systems.

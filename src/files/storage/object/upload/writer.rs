@@ -17,6 +17,7 @@ use crate::object::archive::Keeping;
 use crate::object::client::{ObjectError, ObjectVersion};
 use crate::object::conditions::EarlyClaim;
 use crate::object::download::Reader;
+use crate::object::limits::MAX_RACES;
 use crate::object::limits::{BRIEF_RETRY_TIMEOUT, EARLY_CLAIM_TIME};
 use crate::object::multipart::Current;
 use crate::object::request::{Condition, Doubt, RawRequest};
@@ -481,7 +482,10 @@ impl Writer {
                 return Err(StorageError::Exists);
             }
 
-            let is_unconditional = may_replace && precondition.is_none() && !is_own(&current);
+            // The archive has only the version that was looked up, so another upload must not get in between.
+            let is_name_held = current.is_none() && claim.is_some();
+            let keeps_replaced = self.caller.archiver.is_some() && !is_name_held && attempts + 1 < MAX_RACES;
+            let is_unconditional = may_replace && precondition.is_none() && !is_own(&current) && !keeps_replaced;
             let condition = match &current {
                 // Where the cluster enforces a condition, that makes it stage all but the smallest files.
                 None if attempts == 0 && is_probably_free && !is_coordinated => Condition::Absent,
@@ -534,7 +538,12 @@ impl Writer {
                     &error,
                 )));
             }
-            if !is_done(&current) && (error != ObjectError::Precondition || attempts == MAX_ATTEMPTS) {
+            let max_attempts = if precondition.is_some() {
+                MAX_ATTEMPTS
+            } else {
+                MAX_RACES
+            };
+            if !is_done(&current) && (error != ObjectError::Precondition || attempts == max_attempts) {
                 return Err(data_error(error));
             }
         };
