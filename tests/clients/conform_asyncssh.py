@@ -65,7 +65,7 @@ async def check_resume_on_other_node(sftp, folder):
         async with asyncssh.connect(**{**asyncssh_options(), "host": ARGS["other"]}) as connection:
             async with connection.start_sftp_client() as other:
                 size = await wait_for_partial_size(other, path)
-                check(1_000_000 <= size + 1 <= 2_000_000, "%d bytes reported; 1000000 acknowledged, 2000000 sent" % size)
+                check(1_000_000 - 261_088 <= size <= 2_000_000 - 65_536, "%d bytes reported; 1000000 acknowledged, 2000000 sent" % size)
                 await expect_error(other.open(path, "rb"), "reading a partial upload", asyncssh.SFTPPermissionDenied)
                 async with other.open(path, mode) as resumed:
                     check_equal((await resumed.stat()).size, size, "size of the reopened upload")

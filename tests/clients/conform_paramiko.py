@@ -87,7 +87,7 @@ def check_resume_on_other_node():
         first.get_channel().get_transport().sock.shutdown(socket.SHUT_RDWR)
         other = connect_sftp(ARGS["other"])
         size = wait_for_partial_size(other, path)
-        check(500_000 <= size + 1 <= 1_000_000, "%d bytes reported; 500000 acknowledged, 1000000 sent" % size)
+        check(500_000 <= size + 65_536 <= 1_000_000, "%d bytes reported; 500000 acknowledged, 1000000 sent" % size)
         expect_error(lambda: other.open(path, "rb"), "reading a partial upload", PermissionError)
         resumed = other.open(path, mode)
         check_equal(resumed.stat().st_size, size, "size of the reopened upload")

@@ -1,13 +1,14 @@
 //! A default route holds what is doubtful, and tells a person.
 
 use std::fs;
+use std::io::Write;
 
 use serde_json::json;
 
 use super::archive::{await_output, json_of, run, start_with};
 use super::our_side::{collect, login, upload};
 use crate::support::administrator::Administrator;
-use crate::support::{Cluster, concurrent_guard};
+use crate::support::{Cluster, concurrent_guard, eventually, limits};
 
 /// Starts an upload as `acme` with OpenSSH's client, and presses Ctrl-C.
 fn cancel_upload(cluster: &Cluster, content: &str, path: &str) {
@@ -49,9 +50,12 @@ fn cancelled_upload_is_held_until_its_sender_or_an_operator_decides() {
     await_output(&cluster, "partner show acme", "its alert was dismissed", true);
 
     upload(&cluster, "acme", "inbox/repeated", "another export");
-    let resume = format!("reput {} inbox/continued", cluster.path("export").display());
+    let export = cluster.path("export");
+    let resume = format!("reput {} inbox/continued", export.display());
+    fs::write(&export, content.replace('7', "8")).unwrap();
     login(&cluster, "acme").sftp(&resume).assert_failed();
-    upload(&cluster, "acme", "inbox/continued", &content);
+    fs::write(&export, &content).unwrap();
+    login(&cluster, "acme").sftp(&resume).assert_ok();
     run(&cluster, &format!("file release {released}")).assert_ok();
 
     assert_eq!(collect(&cluster, "erp", "acme/inbox/repeated"), "another export");
@@ -130,4 +134,95 @@ fn temporary_name_that_our_account_leaves_in_an_outbox_is_reported() {
 
     let alerts = await_output(&cluster, "alert list --partner acme", "invoice.csv.filepart", true);
     assert!(!alerts.contains("lock"), "{alerts}");
+}
+
+#[test]
+fn repeated_payment_is_held_beside_its_original() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+    let await_hold = |is_held| await_output(&cluster, "alert list --partner acme", "payment.csv", is_held);
+
+    upload(&cluster, "acme", "inbox/payment.csv", "payment 1");
+    let original = id_of(&cluster, "payment.csv");
+    upload(&cluster, "acme", "inbox/payment.csv", "payment 1");
+    await_hold(true);
+    let repeat = id_of(&cluster, "payment.csv");
+    await_output(&cluster, &format!("file show {repeat}"), &original, true);
+
+    // To skip the repeat archives it, from where it can still be sent.
+    run(&cluster, &format!("file skip {repeat}")).assert_ok();
+    await_hold(false);
+    await_output(&cluster, "file archived --was refused", "payment.csv", true);
+    login(&cluster, "acme").sftp("ls inbox/payment.csv").assert_failed();
+    assert_eq!(collect(&cluster, "erp", "acme/inbox/payment.csv"), "payment 1");
+    login(&cluster, "erp").sftp("ls acme/inbox/payment*").assert_failed();
+    run(&cluster, &format!("file resend {repeat}")).assert_ok();
+    assert_eq!(collect(&cluster, "erp", "acme/inbox/payment.csv"), "payment 1");
+
+    // A held repeat does not keep the next payment out.
+    upload(&cluster, "acme", "inbox/payment.csv", "payment 1");
+    await_hold(true);
+    upload(&cluster, "acme", "inbox/payment.csv", "payment 2");
+    assert_eq!(collect(&cluster, "erp", "acme/inbox/payment.csv"), "payment 2");
+    await_hold(false);
+
+    let second = "transfer create second --from files:/partners/acme/inbox --to files:/elsewhere";
+    let refusal = run(&cluster, second).assert_failed().combined();
+    assert!(refusal.contains("would take the same files"), "{refusal}");
+}
+
+#[test]
+fn sender_that_reuses_a_name_has_each_file_delivered_in_order() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+
+    let mut commands = String::new();
+    for number in 0..3 {
+        let local = cluster.path(&format!("status-{number}"));
+        fs::write(&local, format!("status {number}")).unwrap();
+        commands += &format!("put {} inbox/status.csv\n", local.display());
+    }
+    login(&cluster, "acme").sftp(&commands).assert_ok();
+
+    for (number, name) in ["status.csv", "status-1.csv", "status-2.csv"].iter().enumerate() {
+        let path = format!("acme/inbox/{name}");
+        eventually("the last file", limits::CLIENT, || {
+            let listing = login(&cluster, "erp").sftp("ls acme/inbox").stdout;
+            listing.contains("status-2.csv").then_some(()).ok_or(listing)
+        });
+        assert_eq!(collect(&cluster, "erp", &path), format!("status {number}"));
+    }
+}
+
+#[test]
+fn partner_cannot_collect_a_file_that_our_program_is_still_writing() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+    let acme = login(&cluster, "acme");
+    acme.sftp("ls outbox").assert_ok();
+    let create = |name: &str| {
+        let mut file = fs::File::create(cluster.path(&format!("files/partners/acme/outbox/{name}"))).unwrap();
+        file.write_all(b"first").unwrap();
+        file
+    };
+
+    let mut file = create("open.csv");
+    let local = cluster.path("download");
+    acme.sftp(&format!("get outbox/open.csv {}", local.display()))
+        .assert_failed();
+    acme.sftp("rm outbox/open.csv").assert_failed();
+    file.write_all(b" and last").unwrap();
+    drop(file);
+    assert_eq!(collect(&cluster, "acme", "outbox/open.csv"), "first and last");
+
+    // A second link stands for a program on another machine, whose open files no node can see.
+    drop(create("stalled.csv"));
+    let link = cluster.path("files/link");
+    fs::hard_link(cluster.path("files/partners/acme/outbox/stalled.csv"), &link).unwrap();
+    let mut file = fs::File::options().append(true).open(&link).unwrap();
+    assert_eq!(collect(&cluster, "acme", "outbox/stalled.csv"), "first");
+    fs::remove_file(link).unwrap();
+
+    file.write_all(b" and last").unwrap();
+    await_output(&cluster, "alert list --partner acme", "stalled.csv", true);
 }

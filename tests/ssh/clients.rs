@@ -360,7 +360,7 @@ fn interrupted_sshfs_copy_resumes_on_other_node() {
         let found = std::fs::metadata(&copy).map_err(|error| error.to_string())?;
         Ok(found.len())
     });
-    assert_eq!(size + 1, head.len() as u64);
+    assert_eq!(size + 64 * 1024, head.len() as u64);
     let error = std::fs::read(&copy).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied, "{error}");
     let mut copy = std::fs::File::options().append(true).open(&copy).unwrap();

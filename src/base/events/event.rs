@@ -1426,13 +1426,16 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
-    /// A transfer holds a file until an administrator releases it. `hold` is `release` or `cancelled`.
+    /// A transfer holds a file until an administrator releases it. `hold` is `release`, `cancelled` or `repeat`.
+    /// `original` is the tracking ID of the file that it repeats.
     #[event(495, "transfer-held", Info, Success)]
     #[sentence(Always, "Transfer {transfer} holds {file} until it is released", "{file} waits to be released")]
     TransferHeld {
         #[serde(flatten)]
         file: TransferredFile,
         hold: argosy_model::hold::HoldReason,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        original: Option<String>,
     },
     /// The administrator `released_by` has released a held file. Only content with this `sha256` is delivered.
     #[event(496, "transfer-released", Info, Success)]

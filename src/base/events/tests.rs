@@ -855,7 +855,7 @@ let reason = || "x".repeat(100_000);
         (273, "transfer-retrying", Event::TransferRetrying { file: file(), attempts: 1, retry_at: time, reason: reason() }),
         (274, "transfer-failed", Event::TransferFailed { file: file(), attempts: 1, reason: reason() }),
         (275, "transfer-in-doubt", Event::TransferInDoubt { file: file(), action: InDoubtRule::Hold, reason: reason() }),
-        (495, "transfer-held", Event::TransferHeld { file: file(), hold: Default::default() }),
+        (495, "transfer-held", Event::TransferHeld { file: file(), hold: Default::default(), original: None }),
         (496, "transfer-released", Event::TransferReleased { file: file(), released_by: reason() }),
         (276, "transfer-blocked", Event::TransferBlocked { transfer: name(), storage: name(), reason: reason() }),
         (277, "transfer-recovered", Event::TransferRecovered { transfer: name() }),

@@ -357,6 +357,12 @@ pub struct Delivery {
     /// Whether it waits until an administrator releases it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_release: bool,
+    /// Why it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<argosy_model::hold::HoldReason>,
+    /// The tracking ID of the file whose content it has, if it was held as a repeat.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<String>,
     /// When the state last changed.
     pub changed_at: UnixMillis,
     /// When the destination first got the file.

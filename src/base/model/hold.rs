@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub const UPLOAD_BLOCK_BYTES: u32 = 255 * 1024 - 32;
 
 /// Why a file is held.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum HoldReason {
     /// Its transfer has `require_release`.
@@ -21,6 +21,8 @@ pub enum HoldReason {
     Release,
     /// It ends where a cancelled upload does.
     Cancelled,
+    /// It has the content of a file that the route has delivered.
+    Repeat,
     /// A value of a later release. No node sends it.
     #[serde(other)]
     #[schemars(skip)]
@@ -28,12 +30,16 @@ pub enum HoldReason {
 }
 
 impl HoldReason {
-    /// Returns what is doubtful about the file.
-    pub fn doubt(self) -> Option<&'static str> {
-        match self {
-            Self::Cancelled => Some("it ends where a cancelled upload does, so it is probably incomplete"),
-            Self::Release | Self::Unknown => None,
-        }
+    /// Returns what is doubtful about the file. `original` is the tracking ID of the one that it repeats.
+    pub fn doubt(self, original: Option<&str>) -> Option<String> {
+        Some(match (self, original) {
+            (Self::Cancelled, _) => "it ends where a cancelled upload does, so it is probably incomplete".to_owned(),
+            (Self::Repeat, Some(original)) => {
+                format!("it has the same content as file {original}, which was sent before")
+            }
+            (Self::Repeat, None) => "it has the same content as a file that was sent before".to_owned(),
+            (Self::Release | Self::Unknown, _) => return None,
+        })
     }
 }
 

@@ -165,6 +165,11 @@ pub trait File: Any + Send + Sync {
     /// file, the backend calls [`Caller::authorize_attributes`](crate::Caller::authorize_attributes).
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError>;
 
+    /// Returns whether another program is known to have the file open for writing.
+    async fn has_writer(&self) -> bool {
+        false
+    }
+
     /// Returns the properties of the file.
     async fn properties(&self) -> Result<Bytes, StorageError> {
         Ok(Bytes::new())
@@ -186,8 +191,8 @@ pub struct PromisedContent {
 pub trait WritableFile: File {
     /// Reads up to `length` bytes at `offset` of a resumed upload, before its first write. The result may be short.
     ///
-    /// Unlike [`read_at`](File::read_at), this can return the last byte that a client sent, wherever it is stored. It may
-    /// fail with `Unsupported` for earlier ones.
+    /// Unlike [`read_at`](File::read_at), this can return the [last bytes](crate::limits::RESUME_OVERLAP_BYTES) that a client
+    /// sent, wherever they are stored. It may fail with `Unsupported` for earlier ones.
     async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
         self.read_at(offset, length).await.map(Bytes::from)
     }

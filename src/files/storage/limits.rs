@@ -104,3 +104,6 @@ pub const RELAXED_WRITEBACK_BYTES: u64 = 32 * 1024 * 1024;
 pub const MAX_TRIMMED_UPLOADS: usize = MAX_RESUMABLE_UPLOADS;
 /// How long an operation on a new storage waits for its first probe, which finds out whether the nodes share it.
 pub const FIRST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How much of the end of a partial upload is compared with the data of the client that resumes it.
+pub const RESUME_OVERLAP_BYTES: u64 = 64 * 1024;

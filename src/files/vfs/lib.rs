@@ -26,6 +26,7 @@ mod file;
 mod handle;
 pub mod limits;
 mod listing;
+mod moves;
 mod partner_folders;
 mod permissions;
 mod properties;
@@ -40,6 +41,7 @@ mod testing;
 mod tests;
 pub mod tree;
 mod upload;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -93,8 +95,11 @@ pub use system::administrator::{AdminFiles, FileUpload};
 pub use system::endpoint::Endpoint;
 use tokio::sync::Semaphore;
 use upload::allowance::Purpose;
+use upload::next::LastAlias;
+pub use upload::next::name_as_sent;
 pub use upload::open::OPEN_UPLOADS;
-use upload::partial::{Overlap, PartialView};
+use upload::overlap::Overlap;
+use upload::partial::PartialView;
 pub use upload::resumable::ResumableUpload;
 pub use upload::scan::{ScanRequest, ScanVerdict, Scanner};
 
@@ -113,6 +118,8 @@ pub struct Vfs {
     records_arrivals: bool,
     hands_over_at_once: bool,
     partial_view: PartialView,
+    /// `None` unless the handle belongs to one connection.
+    last_alias: Option<LastAlias>,
     archiving: Archiving,
 }
 
@@ -159,6 +166,7 @@ struct Inner {
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
     records: Records,
+    moves: moves::RunningMoves,
     open_uploads: Arc<upload::open::OpenUploads>,
     /// The accounts of partners whose folders this node has found.
     checked_accounts: Mutex<BTreeSet<ObjectId>>,
@@ -235,6 +243,7 @@ impl Vfs {
                 background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
                 records,
+                moves: Default::default(),
                 open_uploads: Arc::default(),
                 checked_accounts: Mutex::default(),
                 scan_turns: Mutex::default(),
@@ -251,6 +260,7 @@ impl Vfs {
             records_arrivals: true,
             hands_over_at_once: false,
             partial_view: PartialView::Hidden,
+            last_alias: None,
             archiving: Archiving::Normal,
         }
     }
@@ -305,6 +315,7 @@ impl Vfs {
         context.records_arrivals = self.records_arrivals;
         context.hands_over_at_once = self.hands_over_at_once;
         context.partial_view = self.partial_view.clone();
+        context.last_alias = self.last_alias.clone().unwrap_or_default();
         context.archiving = self.archiving.clone();
         context
     }
@@ -319,6 +330,7 @@ impl Vfs {
         follow: bool,
     ) -> Result<Attributes, VfsError> {
         let context = self.context(session);
+        let path = &context.last_alias.resolve(path);
         let Some(mounted) = context.locate(path)? else {
             return match context.mount_relation(path)? {
                 MountRelation::Ordinary => Err(VfsError::NotFound),
@@ -334,7 +346,10 @@ impl Vfs {
             }
             Ok(mut file) if file.file_type == FileType::File => {
                 let edit = context.own_edit(&request.mounted).await;
-                file.size = edit.and_then(|edit| edit.changed_size()).unwrap_or(file.size);
+                match edit.and_then(|edit| edit.changed_size()) {
+                    Some(size) => file.size = size,
+                    None => context.present_if_held(&request.mounted, &mut file),
+                }
                 Ok(file)
             }
             result => context.present_at(path, result?),
@@ -392,6 +407,9 @@ impl Vfs {
         options: &OpenOptions,
     ) -> Result<OpenFile, VfsError> {
         let mut context = self.context(session);
+        if options.write {
+            context.last_alias.clear(path);
+        }
         let mut result = Self::open_file(&context, path, options).await;
 
         if let Err(denied @ VfsError::Denied(Operation::Overwrite | Operation::Append)) = result {
@@ -406,20 +424,31 @@ impl Vfs {
         result
     }
 
-    /// Opens an upload that the account has not handed over. Fails with `denied` for any other file.
+    /// Opens an upload that the account has not handed over, or the next one of its name. Fails with `denied` for any other
+    /// file.
     async fn reopen_upload(
         context: &mut OpContext,
         path: &VirtualPath,
         options: &OpenOptions,
         denied: VfsError,
     ) -> Result<OpenFile, VfsError> {
-        let allowance = context.allow(Purpose::Change, path).await;
-        // Nothing shows that further data belongs to the same file as the part that is held.
-        let allowance = allowance.filter(|allowance| options.truncate || !allowance.is_held);
-        let allowance = allowance.ok_or(denied)?;
+        if let Some(allowance) = context.allow(Purpose::Change, path).await {
+            if options.truncate && context.own_name(path).is_some() {
+                allowance.accept_next_file();
+            }
+            context.note_use(&allowance.location).await;
+            return Self::open_file(context, path, options).await;
+        }
 
-        context.note_use(&allowance.location).await;
-        Self::open_file(context, path, options).await
+        if options.append || !options.create {
+            return Err(denied);
+        }
+        let next = context.path_of_next(path).await.ok_or(denied)?;
+        context.must_write_all = !options.truncate;
+
+        let file = Self::open_file(context, &next, options).await?;
+        context.last_alias.set(path, &next);
+        Ok(file)
     }
 
     /// Opens `path` for reading. Returns `None` for a folder without recording a failed open, for callers that accept
@@ -486,6 +515,7 @@ impl Vfs {
             }
 
             let context = context.about_opened(file.open_result()).await;
+            context.check_finished(&*file).await?;
             let file = BackendFile::Reading(file);
             let mut file = OpenFileInner::new(&context, file, FileKind::Ordinary, false, slot);
             file.ends_when_published = !backend.capabilities().edits_in_place;
@@ -507,7 +537,7 @@ impl Vfs {
             kind = FileKind::Edit;
         }
 
-        let overlap = match Overlap::of(&context, &*file).await {
+        let overlap = match Overlap::of(&context, &*file, options).boxed().await {
             Ok(overlap) => overlap,
             Err(error) => {
                 file.release(true).await;
@@ -559,9 +589,9 @@ impl Vfs {
             }
         };
 
-        self.context(session)
-            .change_path(FileVerb::AttributesSet, path, apply)
-            .await
+        let context = self.context(session);
+        let path = context.last_alias.resolve(path);
+        context.change_path(FileVerb::AttributesSet, &path, apply).await
     }
 
     async fn apply_attributes(
@@ -712,6 +742,7 @@ impl Vfs {
     ) -> Result<Option<u64>, VfsError> {
         let (backend, request) = context.request(context.locate_entry(Operation::Delete, path, VfsError::IsFolder)?);
         let spec = &request.mounted.storage.spec;
+        context.check_removable(&request.mounted).boxed().await?;
 
         let removal = async {
             let expected = if spec.capabilities().conditional_changes {
@@ -812,7 +843,26 @@ impl Vfs {
                         context.identify_target(context.storage_location(&to)).await;
                     }
 
-                    let result = Self::rename_with_allowances(&mut context.clone(), &from, &to, overwrite).await;
+                    context.last_alias.clear(&to);
+                    let mut to = to;
+                    let mut result = Self::rename_with_allowances(&mut context.clone(), &from, &to, overwrite).await;
+
+                    if matches!(
+                        result,
+                        Err(VfsError::Exists | VfsError::Denied(Operation::Overwrite) | VfsError::Forbidden(_))
+                    ) && context.clone().allow(Purpose::Change, &from).boxed().await.is_some()
+                        && let Some(next) = context.path_of_next(&to).boxed().await
+                    {
+                        let mut renaming = context.clone();
+                        result = Self::rename_with_allowances(&mut renaming, &from, &next, false)
+                            .boxed()
+                            .await;
+                        if result.is_ok() {
+                            context.last_alias.set(&to, &next);
+                            to = next;
+                        }
+                    }
+
                     context
                         .record_new_name((FileVerb::Renamed, ArrivalRoute::Rename), (&from, &to), placed, result)
                         .await

@@ -50,6 +50,10 @@ pub const MIN_BUCKETS_BEFORE_PRUNE: usize = 64;
 pub const OWN_UPLOAD_TIME: Duration = Duration::from_secs(300);
 /// How long after its arrival the sender of a file can keep a transfer waiting by using it.
 pub const MAX_HANDOVER_DELAY: Duration = Duration::from_secs(3600);
+/// How long a file whose name may not be final waits while its connection uploads further files.
+pub const MAX_BATCH_TIME: Duration = Duration::from_secs(600);
+/// How long an upload waits for a transfer to take the sender's earlier file of the same name.
+pub const MAX_NAME_WAIT: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 5000 });
 /// Maximum number of one account's files in a quarantine.
 pub const MAX_QUARANTINED_FILES: usize = 100;
 /// How long a login waits for the storage of its start folder.

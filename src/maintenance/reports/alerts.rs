@@ -59,7 +59,7 @@ pub fn explain(view: &View, id: &str, alert: &Alert, files: Files<'_>) -> Explan
 pub fn end_of_hold(transfer: Option<&argosy_model::catalog::Transfer>) -> &'static str {
     match transfer {
         Some(transfer) if !transfer.require_release => {
-            "Nothing is sent until its sender uploads all of it once more, or an administrator releases it"
+            "Nothing is sent until an administrator releases it, or its sender replaces it; skip it to discard it"
         }
         _ => "Nothing is sent until an administrator other than the sender releases it",
     }

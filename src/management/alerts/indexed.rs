@@ -11,7 +11,7 @@ use argosy_audit::tracking::{FileSearch, Viewer};
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_events::partners::of_expected_file;
 use argosy_events::tracking::{Delivery, LocationRole, TrackedFile, TrackingState};
-use argosy_model::catalog::tables::alerts::{AlertFile, Cause};
+use argosy_model::catalog::tables::alerts::{AlertFile, AlertState, Cause};
 use argosy_model::catalog::{Kind, ObjectKey, StoragePath, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -22,7 +22,7 @@ use crate::assess::Symptom;
 use crate::pauses::{PauseCache, Pauses};
 use crate::transfers::{Runs, omitted, partner_of_file};
 
-/// Time after its arrival for which a file counts that has failed and has no record.
+/// Time after its arrival for which a file that has failed and has no record can open an alert. That then stays open.
 const FAILURE_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// Maximum number of files in one state that are read for all transfers together.
 const MAX_FILES: usize = 500;
@@ -57,7 +57,10 @@ impl Indexed {
 
         if !view.transfers.is_empty() {
             let failing = failing_transfers(view);
-            this.failed = search(index, TrackingState::Failed, Some(now - FAILURE_PERIOD), failing).await?;
+            let alerts = view.alerts().map(|(_, alert)| alert);
+            let open = alerts.filter(|alert| alert.cause == Cause::Failed && alert.state() != AlertState::Dismissed);
+            let earliest = open.map(|alert| alert.since).fold(now, Ord::min) - FAILURE_PERIOD;
+            this.failed = search(index, TrackingState::Failed, Some(earliest), failing).await?;
         }
 
         let mut endless = pauses.get(view, now).transfers_without_end();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use argosy_api::transfers::{TransferTrouble, TroubledFile};
+use argosy_model::catalog::folders::Role;
 use argosy_model::catalog::tables::alerts::{Alert, Cause};
 use argosy_model::catalog::{Kind, LeaseRecord, Object, ObjectKey, Partner, StoragePath, Transfer, View};
 use argosy_model::clock::UnixMillis;
@@ -313,8 +314,16 @@ fn silence(view: &View, transfer: &Name, since: UnixMillis, delay: Duration, now
 
 fn file_symptoms(view: &View, transfer: &Object<Transfer>, trouble: &TransferTrouble, delay: Duration) -> Vec<Symptom> {
     let subject = ObjectKey::new(Kind::Transfer, &transfer.name);
+    let partner = |file: &TroubledFile| {
+        let location = &file.file.location;
+        let is_untaken = matches!(file.cause, Cause::Unmatched | Cause::TemporaryName);
+        if is_untaken && view.partner_at(location).is_none() && is_shared_source(view, &transfer.spec) {
+            return None;
+        }
+        partner_of_file(view, &transfer.spec, Some(location))
+    };
     let describe = |file: &TroubledFile| Symptom {
-        partner: partner_of_file(view, &transfer.spec, Some(&file.file.location)),
+        partner: partner(file),
         transfer: Some(transfer.name.clone()),
         time: Some(file.since),
         delay: match file.cause {
@@ -357,6 +366,14 @@ pub fn partner_of_file(view: &View, transfer: &Transfer, location: Option<&Stora
     // The administrators of the transfer's tenant see the alert.
     let is_visible = transfer.tenant.is_none() || transfer.tenant == partner.spec.tenant;
     is_visible.then(|| partner.name.clone())
+}
+
+/// Returns whether the source of `transfer` also has the files of another partner, so that a file may be meant for either.
+fn is_shared_source(view: &View, transfer: &Transfer) -> bool {
+    let own = partner_of_file(view, transfer, None);
+    let users = view.folder_sharers(&transfer.input(), &[Role::Source]);
+    let mut others = users.filter_map(|user| view.transfers.get(&user.key.name));
+    others.any(|other| other.spec.mode == transfer.mode && partner_of_file(view, &other.spec, None) != own)
 }
 
 fn only_recipient<'a>(view: &'a View, transfer: &Transfer) -> Option<&'a Object<Partner>> {

@@ -1,6 +1,6 @@
 //! Finds out where the data of a client starts that resumes a partial upload.
 //!
-//! The VFS reports one byte less than is stored. FTP has no offsets in its data, so the repeated byte must equal the stored one.
+//! The VFS reports less than is stored, and compares what is sent again. FTP has no offsets in its data, so it must be told the start.
 
 use std::sync::Arc;
 
@@ -56,8 +56,8 @@ pub(super) async fn start_of_overlap(
     }
 
     // A client that cannot resume does not see the partial upload, but must not append to it either.
-    let stored = match context.vfs.with_resume().attributes(&context.session, path, true).await {
-        Ok(attributes) if attributes.file_type == FileType::Partial => Some(attributes.size + 1),
+    let current = match context.vfs.with_resume().attributes(&context.session, path, true).await {
+        Ok(attributes) if attributes.file_type == FileType::Partial => Some(attributes.size),
         Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder | VfsError::Denied(_) | VfsError::OutOfTokenScope(_)) => {
             None
         }
@@ -65,11 +65,10 @@ pub(super) async fn start_of_overlap(
     };
 
     if offset > 0 {
-        let last_byte = stored.and_then(|size| size.checked_sub(1));
-        return Ok((last_byte == Some(offset)).then_some(offset));
+        return Ok(current.filter(|size| *size == offset));
     }
 
-    let refusal = match (reported, stored) {
+    let refusal = match (reported, current) {
         // The upload may have grown since, if its connection had not failed yet.
         (Some(size), Some(_)) => return Ok(Some(size)),
         (None, None) => return Ok(None),

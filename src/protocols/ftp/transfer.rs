@@ -4,7 +4,6 @@
 
 use std::future::{Future, ready};
 use std::io;
-use std::ops::Range;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -83,8 +82,6 @@ enum TransferError {
     Vfs(VfsError),
     /// The data connection failed.
     Connection(std::io::Error),
-    /// The data does not start with the bytes that it should repeat from the partial upload.
-    Mismatch,
 }
 
 impl From<VfsError> for TransferError {
@@ -116,10 +113,6 @@ impl TransferContext {
         match error {
             TransferError::Vfs(error) => self.vfs_error_reply(error),
             TransferError::Connection(error) => Reply::new(426, format!("Data connection failed: {}.", error.kind())),
-            TransferError::Mismatch => Reply::new(
-                550,
-                "The data does not continue the interrupted upload; resume at its current SIZE, or delete it.",
-            ),
         }
     }
 
@@ -266,9 +259,10 @@ async fn store(
     let opened = context.vfs.open(&context.session, &path, &options).await;
     let file = opened.map_err(|error| task.vfs_error_reply(&error))?;
 
-    let offset = overlap_start.unwrap_or(task.transfer.offset);
-    let mut overlap = offset..offset;
-    if offset > 0 || overlap_start.is_some() {
+    let offset = task.transfer.offset;
+    if let Some(start) = overlap_start {
+        file.repeat_from(start).map_err(|error| task.vfs_error_reply(&error))?;
+    } else if offset > 0 {
         let size = file.stored_size().await.map_err(|error| task.vfs_error_reply(&error))?;
         if offset > size {
             return Err(Reply::new(
@@ -276,13 +270,8 @@ async fn store(
                 format!("Restart offset {offset} is beyond the end of the file ({size} bytes)."),
             ));
         }
-        if overlap_start.is_some() {
-            overlap.end = size;
-        }
-    }
 
-    if task.transfer.offset > 0 {
-        let resumed = file.resume_at(overlap.end).await;
+        let resumed = file.resume_at(offset).await;
         if let Err(VfsError::Interrupted(size)) = &resumed {
             *task.refused_resume.lock() = Some((path.clone(), *size));
         }
@@ -292,7 +281,7 @@ async fn store(
     task.send_opening_reply("").await;
     let refused = task.refused_resume.lock().take();
     let starts_again = options.truncate;
-    let outcome = receive(task, file, connection, overlap, b"").await?;
+    let outcome = receive(task, file, connection, b"").await?;
 
     // When lftp 4.9.2 starts again, it can send a part of the file as if it were all.
     if let (Some((earlier, size)), TransferOutcome::Received(upload)) = (refused, &outcome)
@@ -347,7 +336,7 @@ async fn store_unique(
                 // The reply format required by RFC 1123, section 4.1.2.9.
                 let name_suffix = [b" FILE: ", path.relative_to(folder).unwrap_or(path.as_bytes())].concat();
                 let _ = task.reply_tx.send(Reply::new(150, &name_suffix[1..])).await;
-                return receive(task, file, connection, 0..0, &name_suffix).await;
+                return receive(task, file, connection, &name_suffix).await;
             }
         }
     }
@@ -362,34 +351,26 @@ fn with_random_suffix(path: &VirtualPath) -> Option<VirtualPath> {
     path.parent().unwrap_or_else(VirtualPath::root).join(&name).ok()
 }
 
-/// Receives a complete upload without publishing it. The data must first repeat the range `overlap` of the file.
+/// Receives a complete upload without publishing it.
 async fn receive(
     task: TransferContext,
     file: OpenFile,
     connection: PendingConnection,
-    overlap: Range<u64>,
     name_suffix: &[u8],
 ) -> Result<TransferOutcome, Reply> {
     let mut stream = prepare_stream(&task, connection, Direction::Upload).await?;
 
     let offset = task.transfer.offset;
-    // Without REST, the offsets of an append count from the end of the file.
-    let first_write = if offset == 0 { 0 } else { overlap.end };
-    let mut upload = Upload::new(&file, task.buffers.clone(), first_write, task.transfer.ascii);
-    upload.overlap = overlap;
+    let mut upload = Upload::new(&file, task.buffers.clone(), offset, task.transfer.ascii);
 
     let received = upload.receive_all(&mut stream, task.allow_missing_close_notify).await;
     let duration = upload.first_byte_at.map(|at| at.elapsed()).unwrap_or_default();
-    let is_too_short = !upload.overlap.is_empty();
     drop(upload);
 
     let UploadSummary {
         bytes: received,
         got_close_notify,
     } = received.map_err(|error| make_permanent(task.error_reply(&error)))?;
-    if is_too_short {
-        return Err(shorter_than_partial_upload());
-    }
 
     // In ASCII mode, the client may have added a CR to each line, so the announced size is only a minimum.
     let is_plausible = |announced| {
@@ -623,8 +604,6 @@ struct Upload<'a> {
     buffers: Arc<BufferPool>,
     /// File offset of the next write.
     offset: u64,
-    /// The range of the file that the client has yet to repeat. It is compared instead of written.
-    overlap: Range<u64>,
     received: u64,
     first_byte_at: Option<Instant>,
     writes: FuturesOrdered<PendingWrite<'a>>,
@@ -669,7 +648,6 @@ impl<'a> Upload<'a> {
             file,
             buffers,
             offset,
-            overlap: 0..0,
             received: 0,
             first_byte_at: None,
             writes: FuturesOrdered::new(),
@@ -754,16 +732,7 @@ impl<'a> Upload<'a> {
         self.queue_write(bytes).await
     }
 
-    async fn queue_write(&mut self, mut bytes: Bytes) -> Result<(), TransferError> {
-        if !self.overlap.is_empty() {
-            let length = (self.overlap.end - self.overlap.start).min(bytes.len() as u64);
-            let repeated = bytes.split_to(length as usize);
-            if !self.file.has_stored(self.overlap.start, &repeated).await? {
-                return Err(TransferError::Mismatch);
-            }
-            self.overlap.start += length;
-        }
-
+    async fn queue_write(&mut self, bytes: Bytes) -> Result<(), TransferError> {
         if bytes.is_empty() {
             return Ok(());
         }

@@ -67,6 +67,7 @@ impl Process {
             version: None,
             sha256: None,
             node: NodeId(self.node),
+            is_held: false,
             revision: 0,
         }
     }

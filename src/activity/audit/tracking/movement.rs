@@ -96,6 +96,7 @@ impl Effect {
                 Self::creation(file.target_location(), LocationRole::Archived, file.size)
             }
             Event::TransferFailed { .. } if file.target.is_some() => moved(),
+            Event::TransferSkipped { .. } if file.target.is_some() && file.destination.is_none() => moved(),
             _ => return None,
         })
     }

@@ -7,6 +7,7 @@ use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, Trac
 use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
 use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
+use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use rusqlite::Connection;
@@ -513,8 +514,8 @@ struct Progress {
     done: Option<Report>,
     doubt: Option<Report>,
     trouble: Option<Report>,
-    /// The latest hold for a release.
-    held: Option<Stamp>,
+    /// The latest hold, and the file that this one repeats.
+    held: Option<(Stamp, HoldReason, Option<String>)>,
 }
 
 impl Progress {
@@ -535,10 +536,11 @@ impl Progress {
                 InDoubtRule::Resend => keep_max(&mut self.trouble, report(Waiting, reason)),
             },
             Event::TransferRetrying { reason, .. } => keep_max(&mut self.trouble, report(Waiting, reason)),
-            Event::TransferHeld { hold, .. } => {
-                let reason = hold.doubt().unwrap_or("the file waits to be released").to_owned();
+            Event::TransferHeld { hold, original, .. } => {
+                let reason = hold.doubt(original.as_deref());
+                let reason = reason.unwrap_or_else(|| "the file waits to be released".to_owned());
                 keep_max(&mut self.trouble, report(Waiting, &reason));
-                keep_max(&mut self.held, stamp);
+                keep_max(&mut self.held, (stamp, *hold, original.clone()));
             }
             Event::TransferReleased { .. } => keep_max(&mut self.trouble, Report(stamp, Waiting, None)),
             Event::TransferFailed { reason, .. } => keep_max(&mut self.trouble, report(Failed, reason)),
@@ -616,6 +618,9 @@ impl Pass {
         }
         match (event, file.target_location()) {
             (Event::TransferCompleted { .. }, _) => keep_max(&mut self.completed, stamp),
+            (Event::TransferSkipped { .. }, Some(target)) if file.destination.is_none() => {
+                keep_max(&mut self.moved_to, (stamp, target))
+            }
             (Event::TransferFailed { .. }, Some(target)) if !file.marker => {
                 keep_max(&mut self.moved_to, (stamp, target))
             }
@@ -670,12 +675,16 @@ impl Pass {
                 other => other,
             };
 
+            let hold = at.held.as_ref().filter(|(held_at, ..)| *held_at == stamp);
+
             Delivery {
                 transfer: self.transfer.clone(),
                 destination: name.clone(),
                 state,
                 reason,
-                awaits_release: at.held == Some(stamp),
+                awaits_release: hold.is_some(),
+                hold: hold.map(|(_, reason, _)| *reason),
+                original: at.held.clone().and_then(|(.., original)| original),
                 changed_at: stamp.time(),
                 delivered_at: at
                     .first

@@ -398,6 +398,9 @@ pub struct HeldFile {
     /// Why it does.
     #[serde(default)]
     pub reason: HoldReason,
+    /// The tracking ID of the file that it repeats.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<String>,
     /// Its tracking ID.
     pub tracking_id: Option<String>,
     /// Who has uploaded it, if that is known.

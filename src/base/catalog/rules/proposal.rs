@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use argosy_model::catalog::{
-    Ban, BanTarget, HostKey, ObjectMap, ProviderSource, Registered, Service, ServiceKind, Totp, TotpOwner, Transaction,
-    View,
+    Ban, BanTarget, HostKey, Kind, ObjectMap, ProviderSource, Registered, Service, ServiceKind, Totp, TotpOwner,
+    Transaction, Transfer, View,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -36,6 +36,11 @@ pub enum ProposalError {
          `radius` and a `second_factor`"
     )]
     NotSecondFactor { provider: Name },
+    #[error(
+        "transfers `{transfer}` and `{other}` would take the same files, and one would remove them before the other has them"
+    )]
+    #[hint("add a destination to `{other}` instead, or give each transfer its own `include`")]
+    CompetingTransfers { transfer: Name, other: Name },
 }
 
 /// Checks a transaction that an administrator requests at the time `now`. `from` is `None` on the local socket.
@@ -51,6 +56,7 @@ pub fn check_proposal(
     check_totp_owners(view, transaction)?;
     check_gateways(view, transaction)?;
     check_second_factors(view, transaction)?;
+    check_competitors(view, transaction)?;
     from.map_or(Ok(()), |address| check_self_ban(view, transaction, address, now))
 }
 
@@ -69,6 +75,45 @@ fn after<'a, T: Registered>(objects: &'a ObjectMap<T>, transaction: &'a Transact
     }
     specs.extend(puts::<T>(transaction));
     specs
+}
+
+/// Checks that no transfer begins to lose its files to another. Two that compete already can still be edited.
+fn check_competitors(view: &View, transaction: &Transaction) -> Result<(), ProposalError> {
+    let changed = BTreeMap::from_iter(puts::<Transfer>(transaction));
+    let is_deleted = |name: &Name| {
+        transaction
+            .deletes
+            .iter()
+            .any(|key| key.kind == Kind::Transfer && key.name == *name)
+    };
+    let stored = |name: &Name| view.transfers.get(name).map(|transfer| &transfer.spec);
+
+    let mut by_source = BTreeMap::<_, Vec<_>>::new();
+    for (name, spec) in &changed {
+        by_source.entry(spec.input().folder).or_default().push((*name, *spec));
+    }
+
+    for (name, spec) in &changed {
+        let unchanged = spec.competitors(name, view).map(|other| (&other.name, &other.spec));
+        let unchanged = unchanged.filter(|(other, _)| !changed.contains_key(other) && !is_deleted(other));
+        let together = by_source[&spec.input().folder].iter().copied();
+
+        for (other, other_spec) in unchanged.chain(together) {
+            let has_competed = stored(name)
+                .zip(stored(other))
+                .is_some_and(|(own, theirs)| own.races(theirs));
+            // The state machine has a better message for the transfers of two partners, and a tenant must not learn a name.
+            let is_own = spec.tenant == other_spec.tenant
+                && (spec.partner.is_none() || other_spec.partner.is_none() || spec.partner == other_spec.partner);
+            if other != *name && is_own && spec.races(other_spec) && !has_competed {
+                return Err(ProposalError::CompetingTransfers {
+                    transfer: Name::clone(name),
+                    other: other.clone(),
+                });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks that each affected SSH service has a host key that its algorithm settings allow, without which no client

@@ -81,13 +81,30 @@ impl Lease {
 
     /// Atomically stores or removes the JSON under each key, and returns the revision.
     pub async fn store_all(&self, changes: Vec<(String, Option<String>)>) -> Result<u64, LeaseError> {
+        self.store_with(changes, Vec::new()).await
+    }
+
+    /// Like [`store_all`](Self::store_all), together with other `operations`.
+    pub async fn store_with(
+        &self,
+        changes: Vec<(String, Option<String>)>,
+        operations: Vec<OperationalOp>,
+    ) -> Result<u64, LeaseError> {
         let stores = changes.into_iter().map(|(key, value)| OperationalOp::Store {
             job: self.job.clone(),
             token: self.token,
             key,
             value,
         });
-        Ok(self.node.commit_operations(stores.collect(), COMMIT_TIMEOUT).await?)
+        Ok(self
+            .node
+            .commit_operations(stores.chain(operations).collect(), COMMIT_TIMEOUT)
+            .await?)
+    }
+
+    /// Returns the feature level of the cluster.
+    pub fn feature_level(&self) -> u32 {
+        self.node.feature_level()
     }
 
     /// Reads up to `limit` keys that start with `prefix`, from the key `from` on, with their JSON. Only an empty result

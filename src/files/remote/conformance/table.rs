@@ -33,7 +33,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     // These return what opening has authorized. The VFS checks `Granted` again before each read.
     (
         "File",
-        "open_result current_location state attributes orphaned_bytes try_read_at send_to properties",
+        "open_result current_location state attributes orphaned_bytes try_read_at send_to has_writer properties",
     ),
     ("Folder", "unusable_names"),
     // Only the node's jobs call these, and they read or change nothing behind a link.

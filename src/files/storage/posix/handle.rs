@@ -151,6 +151,10 @@ impl File for PosixHandle {
         self.run(move |file| file.set_attributes(&change)).await
     }
 
+    async fn has_writer(&self) -> bool {
+        self.run(|file| Ok(os::has_writer(&file.fd))).await == Ok(true)
+    }
+
     async fn properties(&self) -> Result<Bytes, StorageError> {
         self.run(|file| xattr::read_open(&file.fd)).await
     }

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use argosy_events::FileVerb;
 use argosy_events::tracking::{LocationRole, Placement, TrackedFile};
+use argosy_events::{FileOperation, FileVerb};
 use argosy_model::catalog::archive::{ArchiveEntry, ArchiveReason};
 use argosy_model::catalog::{ObjectId, Operation, StoragePath, View};
 use argosy_model::clock::UnixMillis;
@@ -51,6 +51,8 @@ pub(crate) struct Target {
     is_duplicate: bool,
     /// Where it is kept, if a partner has removed it unread.
     unread_at: Option<VirtualPath>,
+    /// Where it is kept, if its recipient has downloaded it.
+    collected_at: Option<VirtualPath>,
 }
 
 /// The files that clients have downloaded whole from this node. The audit index knows that only of files with a tracking ID.
@@ -223,15 +225,26 @@ impl OpContext {
 
     /// Records that the partner had not downloaded the file of `size` bytes that it has just deleted, if that is so.
     pub(crate) fn record_if_unread(&self, path: &VirtualPath, size: Option<u64>) {
-        let Some(kept_at) = self.target.lock().unread_at.take() else {
-            return;
-        };
+        let mut target = self.target.lock();
+        let unread_at = target.unread_at.take();
+        let collected_at = target.collected_at.take();
+        drop(target);
 
+        if let Some(kept_at) = unread_at {
+            let mut event = self.describe_unread(path, kept_at);
+            event.details.size = size;
+            self.emit(event);
+        } else if let Some((kept_at, size)) = collected_at.zip(size) {
+            self.watch_collected(path, kept_at, size);
+        }
+    }
+
+    /// Returns the event for the file that the client has deleted at `path` without having all of it.
+    pub(crate) fn describe_unread(&self, path: &VirtualPath, kept_at: VirtualPath) -> FileOperation {
         let mut event = self.describe(FileVerb::DeletedUnread, path, None, None);
-        event.details.size = size;
         event.details.target_storage = event.details.storage.clone();
         event.details.target_storage_path = Some(kept_at);
-        self.emit(event);
+        event
     }
 
     /// Keeps an upload that the client has sent whole, and that is refused with `error`. A failure is only logged.
@@ -313,6 +326,7 @@ impl Archiver for OpContext {
 
         let path = self.inner.new_archive_path(&view, new)?;
         target.unread_at = (reason == ArchiveReason::Unread).then(|| path.clone());
+        target.collected_at = (reason == ArchiveReason::Collected).then(|| path.clone());
         Ok(Some(path))
     }
 

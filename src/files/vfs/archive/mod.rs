@@ -39,7 +39,7 @@ pub use self::search::{ArchivePage, ArchiveSearch};
 use crate::{Inner, SystemCaller, VfsError};
 
 /// Names the work on the archive in events.
-const JOB: &str = "archive";
+pub(crate) const JOB: &str = "archive";
 
 /// A file in the archive.
 #[derive(Debug, Clone, PartialEq, Eq)]

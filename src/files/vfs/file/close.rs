@@ -144,6 +144,9 @@ impl OpenFileInner {
                 upload.check_retry_size(self.file.attributes().await?.size).await?;
             }
             upload.scan(self.writer()?).await?;
+            if upload.is_next_file() {
+                upload.allowances.iter().for_each(|allowance| allowance.end());
+            }
             upload.recheck_allowance().boxed().await
         };
         if let Err(error) = check.await {
@@ -177,6 +180,13 @@ impl OpenFileInner {
     pub(super) fn check_commit(&self) -> Result<(), VfsError> {
         if let Some(error) = self.failure() {
             return Err(error);
+        }
+        if let Some(overlap) = &*self.overlap.lock() {
+            overlap.check_complete(self.io_state.written_end.load(Ordering::Relaxed))?;
+        }
+        if self.context.must_write_all && self.bytes_transferred().1 < self.io_state.written_end.load(Ordering::Relaxed)
+        {
+            return Err(VfsError::Denied(Operation::Overwrite));
         }
         // A client that only looked at an interrupted upload has not completed it.
         if self.is_reading_partial && self.bytes_transferred().1 == 0 {

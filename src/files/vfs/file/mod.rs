@@ -25,7 +25,7 @@ use super::handle::limits::OpenSlot;
 use super::limits::{MAX_READ_BYTES, MAX_WRITE_BYTES};
 use super::quota::{FileQuota, Growth, TrackedFile};
 use super::upload::open::OpenUpload;
-use super::upload::partial::Overlap;
+use super::upload::overlap::Overlap;
 use super::upload::scan::ScanLimit;
 use super::{AttributeChange, PendingDownload, VfsError};
 
@@ -113,7 +113,7 @@ pub(super) struct OpenFileInner {
     pub(super) is_reading_partial: bool,
     /// When the file was last reported to be in use, in Unix milliseconds.
     last_use: AtomicI64,
-    /// Set for a resumed upload until its first write.
+    /// Set for a resumed upload.
     pub(super) overlap: Mutex<Option<Overlap>>,
     /// Set for a published file that is open only for reading, if files are hashed.
     pub(super) download_hash: Option<Box<DownloadHash>>,

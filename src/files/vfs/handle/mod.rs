@@ -25,6 +25,7 @@ use super::handle::authz::CachedPermission;
 use super::handle::rate_limit::Direction;
 use super::quota::Growth;
 use super::task::{finish_on_drop, start};
+use super::upload::overlap::Overlap;
 use super::{AttributeChange, Attributes, Chunk, OpenOptions, Precondition, Vfs, VfsError};
 
 /// An open file.
@@ -188,17 +189,11 @@ impl OpenFile {
     pub async fn write_at(&self, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
         let file = self.current().await?;
 
-        let overlap = if chunk.is_empty() {
-            None
-        } else {
-            file.overlap.lock().take()
+        let trimmed = match &mut *file.overlap.lock() {
+            Some(overlap) if !chunk.is_empty() => overlap.trim(offset, chunk, file.append),
+            _ => Ok((offset, chunk)),
         };
-        let (offset, chunk) = match overlap {
-            Some(overlap) => overlap
-                .trim(offset, chunk, file.append)
-                .inspect_err(|error| file.fail(error))?,
-            None => (offset, chunk),
-        };
+        let (offset, chunk) = trimmed.inspect_err(|error| file.fail(error))?;
 
         let checked = file.check_write(offset, chunk.len());
         checked.inspect_err(|error| file.mark_incomplete(error))?;
@@ -236,38 +231,29 @@ impl OpenFile {
     /// before the interruption. An existing file is edited, and is not truncated.
     pub async fn resume_at(&self, size: u64) -> Result<(), VfsError> {
         let file = self.current().await?;
+        if file.overlap.lock().as_ref().is_some_and(Overlap::is_held) {
+            return Ok(());
+        }
         *file.overlap.lock() = None;
         file.writer()?.resume_at(size).await
     }
 
     /// Returns the size, including all that a resumed upload has stored. The caller's data must start there.
     pub async fn stored_size(&self) -> Result<u64, VfsError> {
-        *self.inner().overlap.lock() = None;
-        Ok(self.attributes().await?.size)
+        self.inner().context.check_active()?;
+
+        let file = self.current().await?;
+        file.overlap.lock().take_if(|overlap| !overlap.is_held());
+        Ok(file.file.attributes().await?.size)
     }
 
-    /// Returns whether a resumed upload is known to have `data` at `offset`. Must be called before the first write.
-    ///
-    /// The last byte can be compared on every storage. Earlier ones that cannot be read back count as different.
-    pub async fn has_stored(&self, mut offset: u64, mut data: &[u8]) -> Result<bool, VfsError> {
-        let file = self.inner();
-        file.check_permission(file.write_permission.as_ref())?;
-        // Compare only with a staged upload, because the account may not be allowed to read a published file.
-        if file.kind == FileKind::Edit || file.file.state() != FileState::Staged {
-            return Ok(false);
+    /// Says that the caller's data starts at `offset` of a partial upload. What is stored already is compared.
+    pub fn repeat_from(&self, offset: u64) -> Result<(), VfsError> {
+        match &mut *self.inner().overlap.lock() {
+            Some(overlap) => overlap.repeat_from(offset),
+            None if offset == 0 => Ok(()),
+            None => Err(VfsError::Interrupted(0)),
         }
-        while !data.is_empty() {
-            let stored = match file.writer()?.read_resumed(offset, data.len()).await {
-                Err(VfsError::Unsupported(_)) => return Ok(false),
-                stored => stored?,
-            };
-            if stored.is_empty() || !data.starts_with(&stored) {
-                return Ok(false);
-            }
-            offset += stored.len() as u64;
-            data = &data[stored.len()..];
-        }
-        Ok(true)
     }
 
     /// Returns the current attributes of the file.

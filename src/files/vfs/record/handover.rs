@@ -1,20 +1,27 @@
 //! Says where a file waits for its sender, and for how long.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::folders::{Relation, Role};
-use argosy_model::catalog::tables::file_records::{FileRecord, Progress};
+use argosy_model::catalog::tables::file_records::{FileRecord, Progress, RecordId};
 use argosy_model::catalog::{AfterDelivery, StoragePath, Transfer, TransferMode, TransferSource, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::hold::{HoldReason, looks_cancelled};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_records::{Known, Table, handed_over};
 use serde::{Deserialize, Serialize};
 
 use crate::Inner;
+use crate::limits::{MAX_BATCH_TIME, MAX_NAME_WAIT};
 
 /// How long before a transfer takes a file it is handed over, so that it is published in time.
 const PUBLICATION_TIME: Duration = Duration::from_secs(1);
+
+/// The extensions of the formats that partners exchange. No client uses one for a file that it is going to rename.
+const FINAL_EXTENSIONS: &str = "7z ach asc bai bin bz2 csv dat doc docx edi edifact enc gpg gz htm html idoc jpeg jpg json \
+    jsonl log mt940 ods p7m parquet pdf pgp png psv sig sta tar tgz tif tiff tsv txt x12 xls xlsx xml xz zip zst";
 
 /// Receives the storage of a file that has arrived, and again whenever its [`Handover`] changes. It must not block.
 pub type ArrivalHook = Box<dyn Fn(&Name, FileArrival) + Send + Sync>;
@@ -90,7 +97,7 @@ impl From<Progress> for Handover {
 }
 
 /// Returns whether a transfer empties `folder`, and every transfer that reads it waits for the senders of its files.
-pub(super) fn is_emptied(view: &View, folder: &StoragePath) -> bool {
+pub(crate) fn is_emptied(view: &View, folder: &StoragePath) -> bool {
     if view.transfers.is_empty() {
         return false;
     }
@@ -113,8 +120,20 @@ pub(super) fn is_emptied(view: &View, folder: &StoragePath) -> bool {
     readers.iter().any(empties) && readers.iter().all(waits)
 }
 
+/// Returns whether `path` ends like the name that a file keeps: in a known format, in a number, or without an extension.
+fn has_final_extension(path: &VirtualPath) -> bool {
+    let name = path.file_name().unwrap_or_default();
+    let Some(dot) = name.iter().rposition(|byte| *byte == b'.') else {
+        return true;
+    };
+
+    let extension = &name[dot + 1..];
+    let mut known = FINAL_EXTENSIONS.split(' ');
+    extension.iter().all(u8::is_ascii_digit) || known.any(|known| extension.eq_ignore_ascii_case(known.as_bytes()))
+}
+
 /// Returns the folder that contains `place`.
-pub(super) fn folder_of(place: &StoragePath) -> StoragePath {
+pub(crate) fn folder_of(place: &StoragePath) -> StoragePath {
     StoragePath::new(&place.storage, &place.path.parent().unwrap_or_default())
 }
 
@@ -157,6 +176,85 @@ impl Inner {
 
         let transfers = self.transfers_taking(&view, record);
         !transfers.is_empty() && transfers.iter().all(holds)
+    }
+
+    /// Returns whether the file of `record` is held for a doubt, so that its sender can replace it.
+    pub(crate) fn holds_as_doubtful(&self, record: &FileRecord) -> bool {
+        record.is_held || self.holds_as_cancelled(record)
+    }
+
+    /// Notes whether a transfer holds the file of the record `id` as a repeat. After a failure, the sender has its grants.
+    pub(crate) async fn set_held(&self, id: &RecordId, is_held: bool) {
+        let mark = |record: &FileRecord| {
+            (record.is_held != is_held).then(|| FileRecord {
+                is_held,
+                ..record.clone()
+            })
+        };
+        let _ = self.records.update(id, mark).await;
+    }
+
+    /// Has the transfers take the file of `known` now, because its sender needs the name. Returns whether they are about to.
+    pub(crate) async fn hurry(self: &Arc<Self>, known: &Known) -> bool {
+        let view = (self.view)();
+        let now = self.clock.now();
+        let transfers = self.transfers_taking(&view, &known.record);
+        let is_prompt = |transfer: &&Transfer| transfer.trigger.is_continuous() && !transfer.paused;
+        let Some(due) = self.handover_time(&known.record).map(|time| time + PUBLICATION_TIME) else {
+            return false;
+        };
+
+        if now < due {
+            let linger = transfers.iter().map(|transfer| transfer.source.linger.0).max();
+            let finished = now - linger.unwrap_or_default();
+            let finish = |record: &FileRecord| {
+                let mut record = record.clone();
+                record.stage = handed_over(&record.stage);
+                record.progress.named = record.progress.named.min(finished);
+                record.progress.finished = Some(finished);
+                record.progress.connection = None;
+                Some(record)
+            };
+            let Ok(Some(record)) = self.records.update(&known.id, finish).await else {
+                return false;
+            };
+            let _ = self.settle(&known.id).await;
+
+            // The transfers keep the latest times that they have heard of, unless the file has left in between.
+            self.announce_removal(&record.place);
+            self.announce_progress(&record);
+        }
+
+        transfers.iter().all(is_prompt) && now < due + MAX_NAME_WAIT
+    }
+
+    /// Returns the time until which the file of `record` counts as in use, if its sender may be going to rename it after a
+    /// batch of uploads that is still running.
+    pub(super) fn batch_activity(&self, record: &FileRecord) -> Option<UnixMillis> {
+        let now = self.clock.now();
+        let progress = &record.progress;
+        let connection = progress.connection?;
+        if has_final_extension(&record.place.path) || now >= progress.named + MAX_BATCH_TIME {
+            return None;
+        }
+        if self
+            .open_uploads
+            .has_any_in(record.sender_id, &folder_of(&record.place))
+        {
+            return Some(now);
+        }
+
+        let records = self.records.applied();
+        let latest = records.rows().get(records.of_connection(connection).next_back()?)?;
+        Some(latest.progress.named).filter(|named| *named > progress.used)
+    }
+
+    pub(super) fn announce_removal(&self, place: &StoragePath) {
+        let handover = Handover {
+            is_present: false,
+            ..Handover::new(0, self.clock.now())
+        };
+        self.announce_handover(place, handover);
     }
 
     pub(crate) fn announce_arrival(&self, storage: &Name, arrival: FileArrival) {

@@ -33,7 +33,7 @@ pub enum Departure {
 }
 
 impl Inner {
-    pub(super) fn node_id(&self) -> NodeId {
+    pub(crate) fn node_id(&self) -> NodeId {
         NodeId(self.backends.environment.node)
     }
 
@@ -160,6 +160,7 @@ impl OpContext {
             version: Some(stored_version(file)),
             sha256: None,
             progress: self.new_progress(location, file.size, false),
+            is_held: false,
             node: self.inner.node_id(),
             revision: 0,
         })
@@ -322,11 +323,7 @@ impl OpContext {
 
     /// Tells the transfers that the file at `place` has been removed or renamed.
     pub(crate) fn note_removal(&self, place: &StoragePath) {
-        let handover = Handover {
-            is_present: false,
-            ..Handover::new(0, self.inner.clock.now())
-        };
-        self.inner.announce_handover(place, handover);
+        self.inner.announce_removal(place);
     }
 }
 

@@ -179,6 +179,7 @@ impl Inner {
                 connection: None,
             },
             node: self.node_id(),
+            is_held: false,
             revision: 0,
         }
     }

@@ -161,6 +161,16 @@ impl Records {
         }
     }
 
+    /// Starts to commit `operation` if there is a quorum, and returns a future that waits for that a short while.
+    pub fn commit_briefly(&self, operation: OperationalOp) -> impl Future<Output = ()> + use<> {
+        let commit = self.usable_queue().map(|queue| queue.commit(vec![operation]));
+        async move {
+            if let Some(commit) = commit {
+                let _ = timeout(BRIEF_TIMEOUT, commit).await;
+            }
+        }
+    }
+
     /// Replaces the record `id` with what `change` makes of its current version, and returns that.
     ///
     /// Returns `None` if there is no such record, or if `change` does.

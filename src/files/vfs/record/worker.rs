@@ -74,6 +74,15 @@ impl Inner {
         } else if record.stage.content().is_none() || !has_storage {
             self.records.commit(vec![known.change_to(None)]).await?;
         } else if matches!(record.stage, Stage::Open { .. }) {
+            if let Some(used) = self.batch_activity(record) {
+                let mut record = FileRecord::clone(record);
+                record.progress.used = used;
+                if self.next_step_time(&record) > self.clock.now() {
+                    self.records.commit(vec![known.change_to(Some(record))]).await?;
+                    return Ok(());
+                }
+            }
+
             // The handover is rejected if the sender has just used the file.
             let stored = self.stored(&record.place.storage)?;
             if stored.protocol().hand_over(&known).await.map_err(explain)? {
@@ -292,7 +301,8 @@ impl Vfs {
         }
     }
 
-    /// Hands over and publishes the uploads that are due, and ends their records. Returns only after a panic.
+    /// Hands over and publishes the uploads that are due, ends their records, and completes interrupted moves. Returns only
+    /// after a panic.
     pub async fn follow_records(self, node: NodeHandle) {
         const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -301,6 +311,14 @@ impl Vfs {
                 sleep(CLEANUP_INTERVAL).await;
                 if !node.view().operational.may_be_copy() {
                     self.inner.clone().clean_up_records().await;
+                }
+            }
+        };
+        let complete_moves = async {
+            loop {
+                sleep(CLEANUP_INTERVAL).await;
+                if node.view().operational.pause.is_none() {
+                    self.inner.complete_moves(&node).await;
                 }
             }
         };
@@ -330,6 +348,7 @@ impl Vfs {
         tokio::select! {
             () = worker.run() => {}
             () = clean_up => {}
+            () = complete_moves => {}
             () = search => {}
         }
     }

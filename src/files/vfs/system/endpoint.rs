@@ -123,6 +123,16 @@ impl Endpoint {
         self.record(path, version)?.sha256.clone()
     }
 
+    /// Says whether this `version` of a file is held as a repeat, which lets its sender replace it.
+    pub async fn set_held(&self, path: &VirtualPath, version: FileVersion, is_held: bool) {
+        let Ok((_, request)) = self.0.stored_request(path) else {
+            return;
+        };
+        if let Some(known) = self.0.inner.record_of(&request.mounted.into(), version) {
+            self.0.inner.set_held(&known.id, is_held).await;
+        }
+    }
+
     fn record(&self, path: &VirtualPath, version: FileVersion) -> Option<Arc<FileRecord>> {
         let (_, request) = self.0.stored_request(path).ok()?;
         Some(self.0.inner.record_of(&request.mounted.into(), version)?.record)

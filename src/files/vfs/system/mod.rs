@@ -110,7 +110,7 @@ impl SystemCaller {
     }
 
     /// Like [`request`](Self::request), for the files as they are stored, whatever their records say.
-    pub(super) fn stored_request(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
+    pub(crate) fn stored_request(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
         check_not_reserved(path, is_staging)?;
         let mounted = MountedPath {
             path: path.clone(),
@@ -132,7 +132,7 @@ impl SystemCaller {
         Ok((self.current_backend(), Request { mounted, caller }))
     }
 
-    pub(super) fn request_change(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
+    pub(crate) fn request_change(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
         if self.storage.spec.read_only {
             Err(VfsError::Forbidden("the storage is read-only".into()))
         } else {

@@ -268,11 +268,6 @@ pub(super) struct User {
     pub(super) session: Arc<Session>,
 }
 
-/// Adds the byte that the reported size of a partial upload lacks.
-fn stored_size(seen: &Attributes) -> u64 {
-    seen.size + u64::from(seen.file_type == crate::FileType::Partial)
-}
-
 /// Returns options that create or truncate a file.
 pub(super) fn writing() -> OpenOptions {
     OpenOptions {
@@ -350,7 +345,17 @@ impl User {
     pub(super) async fn size(&self, virtual_path: &str) -> Result<u64, VfsError> {
         let vfs = self.vfs.with_resume();
         let found = vfs.attributes(&self.session, &path(virtual_path), false).await?;
-        Ok(stored_size(&found))
+        Ok(self.stored_size(&path(virtual_path), &found).await)
+    }
+
+    /// Returns the size of what was `seen` at `path`. A partial upload is reported as shorter than it is.
+    async fn stored_size(&self, path: &argosy_model::path::VirtualPath, seen: &Attributes) -> u64 {
+        if seen.file_type != crate::FileType::Partial {
+            return seen.size;
+        }
+        let context = self.vfs.context(&self.session);
+        let mounted = argosy_storage::Policy::locate(&context, path).unwrap().unwrap();
+        context.stat_stored(mounted).await.unwrap().size
     }
 
     pub(super) async fn remove(&self, virtual_path: &str) -> Result<(), VfsError> {
@@ -382,7 +387,8 @@ impl User {
             for entry in entries {
                 names.push((
                     String::from_utf8_lossy(&entry.name).into_owned(),
-                    stored_size(&entry.attributes),
+                    self.stored_size(&path(virtual_path).join(&entry.name).unwrap(), &entry.attributes)
+                        .await,
                 ));
             }
         }

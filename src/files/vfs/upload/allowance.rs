@@ -49,7 +49,7 @@ pub(crate) struct Allowance {
     purpose: Purpose,
     pub location: Location,
     known: Known,
-    /// Whether the upload is held because it looks cancelled.
+    /// Whether the upload is held for a doubt.
     pub is_held: bool,
     /// Set if the upload has arrived, is not empty and looks whole.
     pub acknowledged: Option<AcknowledgedContent>,
@@ -65,6 +65,20 @@ impl Allowance {
     /// Returns how far the sender was with the file before this operation.
     pub fn earlier_progress(&self) -> Progress {
         self.known.record.progress
+    }
+
+    /// Lets other content than that of a retry become the sender's next file, if the upload is still stored under its ID.
+    pub fn accept_next_file(&self) {
+        if let Some(content) = &self.acknowledged
+            && self.known.is_unpublished()
+        {
+            content.accept_next_file();
+        }
+    }
+
+    /// Ends the allowance, so that nothing replaces the upload.
+    pub fn end(&self) {
+        *self.version.lock() = None;
     }
 
     /// Returns whether the file is empty, and only reserves its name.
@@ -133,7 +147,7 @@ impl OpContext {
             return None;
         }
 
-        let is_held = self.inner.holds_as_cancelled(&known.record);
+        let is_held = self.inner.holds_as_doubtful(&known.record);
         let is_acknowledged = purpose == Purpose::Change && progress.has_arrived && file.size > 0 && !is_held;
         let allowance = Arc::new(Allowance {
             purpose,
@@ -148,7 +162,7 @@ impl OpContext {
     }
 
     /// Returns whether the account has uploaded the file of `known`, which it calls `path`, and has not handed it over.
-    /// A file that looks cancelled stays its own.
+    /// A file that is held for a doubt stays its own.
     pub(crate) fn may_change(&self, access: &Access, known: &Known, path: &VirtualPath) -> bool {
         let record = &known.record;
         if Some(record.sender_id) != self.sender_id() {
@@ -157,7 +171,7 @@ impl OpContext {
 
         let handover_time = match record.stage {
             Stage::Open { .. } => return true,
-            Stage::Published { .. } if self.inner.holds_as_cancelled(record) => return self.inner.records.can_commit(),
+            Stage::Published { .. } if self.inner.holds_as_doubtful(record) => return self.inner.records.can_commit(),
             Stage::HandedOver { .. } | Stage::Published { is_handed_over: false } => self.inner.handover_time(record),
             _ => return false,
         };

@@ -33,6 +33,13 @@ impl OpenUploads {
         }
         found
     }
+
+    /// Returns whether `account` has a file open in `folder`.
+    pub fn has_any_in(&self, account: ObjectId, folder: &StoragePath) -> bool {
+        let all = self.0.lock();
+        let mut files = all.get(&account).into_iter().flat_map(BTreeMap::keys);
+        files.any(|file| file.is_within(folder))
+    }
 }
 
 impl Vfs {

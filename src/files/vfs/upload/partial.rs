@@ -1,17 +1,17 @@
 //! Decides what a client sees of its partial uploads.
 //!
-//! An upload can be interrupted after its last byte. A client that saw all of it would send nothing and report success, and
-//! the file would never be published. So a client that can resume sees one byte less than is stored, and sends that byte
-//! again. Any other client does not see the upload.
+//! A client that can resume sees less than is stored, and sends the rest [again](super::overlap). Any other client does not
+//! see the upload.
 
 use std::sync::Arc;
 
+use argosy_model::catalog::Operation;
+use argosy_model::hold::looks_cancelled;
 use argosy_model::path::VirtualPath;
-use argosy_storage::WritableFile;
-use argosy_util::error::Message;
-use bytes::Bytes;
+use argosy_storage::{FileVersion, Location, MountedPath, Policy};
 use parking_lot::Mutex;
 
+use super::overlap::resume_offset;
 use crate::context::OpContext;
 use crate::{Attributes, FileType, Vfs, VfsError};
 
@@ -30,6 +30,7 @@ impl Vfs {
     pub fn with_resume(&self) -> Self {
         Self {
             partial_view: PartialView::Resumable(Arc::default()),
+            last_alias: Some(Default::default()),
             ..self.clone()
         }
     }
@@ -42,7 +43,10 @@ impl OpContext {
             let PartialView::Resumable(_) = self.partial_view else {
                 return None;
             };
-            entry.size = entry.size.checked_sub(1)?;
+            if entry.size == 0 {
+                return None;
+            }
+            entry.size = resume_offset(entry.size);
         }
         Some(entry)
     }
@@ -57,85 +61,38 @@ impl OpContext {
         }
         Ok(entry)
     }
-}
 
-/// The last stored byte of a resumed upload, which its client may send again.
-pub(crate) struct Overlap {
-    /// Its offset, which is also the size that the client sees.
-    offset: u64,
-    byte: Bytes,
-    /// The first size that was reported to the client.
-    reported: Option<u64>,
-}
-
-impl Overlap {
-    /// Returns the overlap of a file that has just been opened, if it is a partial upload.
-    pub async fn of(context: &OpContext, file: &dyn WritableFile) -> Result<Option<Self>, VfsError> {
-        let PartialView::Resumable(reported) = &context.partial_view else {
-            return Ok(None);
+    /// Lets the client resume the published `file` at `mounted`, if that is its own and is held as cancelled.
+    pub(crate) fn present_if_held(&self, mounted: &MountedPath, file: &mut Attributes) {
+        let PartialView::Resumable(reported) = &self.partial_view else {
+            return;
         };
-        let opened = file.open_result();
-        let reported = reported
-            .lock()
-            .take_if(|(path, _)| *path == opened.location.mounted.path);
-        if !opened.is_resumed || opened.resumed_size == 0 {
-            return Ok(None);
+        if self.is_own_cancelled(mounted, file) {
+            file.size = resume_offset(file.size);
+            *reported.lock() = Some((mounted.path.clone(), file.size));
         }
-
-        // The byte is unknown if another handle of the client has written since.
-        let offset = opened.resumed_size - 1;
-        let byte = match file.read_resumed(offset, 1).await {
-            Err(VfsError::Unsupported(_)) => Bytes::new(),
-            byte => byte?,
-        };
-
-        Ok(Some(Self {
-            offset,
-            byte,
-            reported: reported.map(|(_, size)| size),
-        }))
     }
 
-    /// Returns the size that the client sees of a file that has `size` bytes.
-    pub fn report(&mut self, size: u64) -> u64 {
-        if size != self.offset + 1 {
-            return size;
+    /// Returns whether `file` is an upload that the account has cancelled, and can change only because it is its own.
+    fn is_own_cancelled(&self, mounted: &MountedPath, file: &Attributes) -> bool {
+        if !looks_cancelled(file.size) || self.authorize(Operation::Overwrite, &mounted.path).is_ok() {
+            return false;
         }
-        self.reported.get_or_insert(self.offset);
-        self.offset
+
+        let known = self
+            .inner
+            .record_of(&Location::from(mounted.clone()), FileVersion::of(file));
+        known.is_some_and(|known| {
+            Some(known.record.sender_id) == self.sender_id() && self.inner.holds_as_cancelled(&known.record)
+        })
     }
 
-    /// Removes the repeated byte from the first write, because not every storage can write it again.
-    ///
-    /// # Errors
-    /// Fails for an append unless it is known to continue the stored data.
-    pub fn trim(self, offset: u64, chunk: Bytes, is_append: bool) -> Result<(u64, Bytes), VfsError> {
-        let end = self.offset + 1;
-        let is_repeated = chunk.get(..1) == Some(&self.byte);
-        if !is_append {
-            let is_trimmed = offset == self.offset && is_repeated;
-            return Ok(if is_trimmed {
-                (end, chunk.slice(1..))
-            } else {
-                (offset, chunk)
-            });
-        }
-
-        // Some clients send no offsets when they append, and others take theirs from the handle.
-        let start = match self.reported {
-            Some(reported) if offset == 0 || reported != self.offset => reported,
-            _ => offset,
+    /// Returns and forgets the size that the client was last told for `path`.
+    pub(crate) fn take_reported_size(&self, path: &VirtualPath) -> Option<u64> {
+        let PartialView::Resumable(reported) = &self.partial_view else {
+            return None;
         };
-
-        if start == end {
-            Ok((end, chunk))
-        } else if start == self.offset && is_repeated {
-            Ok((end, chunk.slice(1..)))
-        } else {
-            Err(VfsError::Forbidden(Message::hinted(
-                "the data does not continue the interrupted upload of this file",
-                "ask for its size and append from there, or send the whole file",
-            )))
-        }
+        let (_, size) = reported.lock().take_if(|(reported, _)| reported == path)?;
+        Some(size)
     }
 }

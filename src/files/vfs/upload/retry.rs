@@ -2,9 +2,11 @@
 //!
 //! An [allowance](super::allowance) lets a sender repeat an upload that waits for a transfer. That upload has been
 //! acknowledged, so only content that starts with all of its bytes may replace it. The data is compared as it is written,
-//! because some clients ignore an error at the close.
+//! because some clients ignore an error at the close. Other content becomes the sender's [next file](super::next) where
+//! that is possible, and is otherwise refused.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
@@ -21,6 +23,9 @@ use crate::limits::BULK_READ_BYTES;
 pub(crate) struct AcknowledgedContent {
     size: u64,
     reader: OnceCell<Arc<dyn File>>,
+    accepts_next_file: AtomicBool,
+    /// Whether what is being written has turned out to be the next file.
+    is_next_file: AtomicBool,
 }
 
 impl AcknowledgedContent {
@@ -28,7 +33,13 @@ impl AcknowledgedContent {
         Self {
             size,
             reader: OnceCell::new(),
+            accepts_next_file: AtomicBool::new(false),
+            is_next_file: AtomicBool::new(false),
         }
+    }
+
+    pub fn accept_next_file(&self) {
+        self.accepts_next_file.store(true, Ordering::Relaxed);
     }
 }
 
@@ -46,7 +57,17 @@ impl OpContext {
     /// Returns the upload that an open file is about to replace or continue under an allowance.
     fn retried_upload(&self) -> Option<(&Allowance, &AcknowledgedContent)> {
         let allowance = self.allowances.last()?;
-        Some((allowance, allowance.acknowledged.as_ref()?))
+        let content = allowance.acknowledged.as_ref()?;
+        (!self.is_next_file()).then_some((allowance, content))
+    }
+
+    /// Returns whether the open file is to follow the upload that has its name, instead of replacing it.
+    pub(crate) fn is_next_file(&self) -> bool {
+        let content = self
+            .allowances
+            .last()
+            .and_then(|allowance| allowance.acknowledged.as_ref());
+        content.is_some_and(|content| content.is_next_file.load(Ordering::Relaxed))
     }
 
     /// Returns whether what is written must pass [`check_retry_data`](Self::check_retry_data).
@@ -77,9 +98,14 @@ impl OpContext {
         }
 
         let stored = reader.read_bulk(offset, length).await?;
-        if stored.as_ref() != &data[..length] {
+        if stored.as_ref() == &data[..length] {
+            return Ok(());
+        }
+        if !content.accepts_next_file.load(Ordering::Relaxed) {
             return Err(self.refuse_different_file(allowance).await);
         }
+
+        content.is_next_file.store(true, Ordering::Relaxed);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use argosy_events::{EventOutcome, FileOperation, FileVerb, ReasonCode};
-use argosy_model::catalog::{self, Object, Quarantine, ScanFailurePolicy, View};
+use argosy_model::catalog::{self, Object, Operation, Quarantine, ScanFailurePolicy, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
@@ -134,10 +134,18 @@ impl Vfs {
             let reason = "only complete files and folders can be moved to another storage or to a scanned folder";
             return Err(VfsError::Unsupported(reason.into()));
         }
-        let failures = TreeOps { vfs, session }
-            .move_by_copy(from, &source, to, overwrite)
-            .await?;
-        failures.into_iter().next().map_or(Ok(()), |failure| Err(failure.error))
+        let work = async {
+            let failures = TreeOps { vfs, session }
+                .move_by_copy(from, &source, to, overwrite)
+                .await?;
+            failures.into_iter().next().map_or(Ok(()), |failure| Err(failure.error))
+        };
+
+        let may_delete = context.authorize(Operation::Delete, from).is_ok();
+        match context.storage_location(from).zip(context.storage_location(to)) {
+            Some((old, new)) if may_delete => self.inner.guard_move(old, new, false, work).await,
+            _ => work.await,
+        }
     }
 
     /// Changes the size of a published file in a copy, which is scanned if a scanner applies.

@@ -159,6 +159,7 @@ pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transac
             }),
             ProposalError::TotpOwnerCase { .. } => problem.with_field("name"),
             ProposalError::UnknownGateway { .. } => problem.with_field("gateways"),
+            ProposalError::CompetingTransfers { .. } => problem.with_field("source"),
             ProposalError::SelfBan { .. } | ProposalError::NotSecondFactor { .. } => problem,
         }
     })?;

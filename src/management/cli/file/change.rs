@@ -253,7 +253,7 @@ fn describe_held(found: &BTreeMap<Name, Vec<RecordedFile>>) -> String {
         let size = compact_size(file.size);
         let doubt = held
             .reason
-            .doubt()
+            .doubt(held.original.as_deref())
             .map(|doubt| format!(": {doubt}"))
             .unwrap_or_default();
         Some(

@@ -161,10 +161,8 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
         ],
         Kind::Transfer => &[
             ("Route", ""),
-            (
-                "Schedule",
-                "trigger time_zone holidays paused paused_until require_release",
-            ),
+            ("Schedule", "trigger time_zone holidays paused paused_until"),
+            ("Holding files", "require_release repeats"),
             ("Steps", "steps batch"),
             ("Afterwards", "after archive rename after_script"),
             ("Failures", "retry error_folder"),

@@ -105,17 +105,16 @@ async fn upload_that_was_interrupted_after_its_last_byte_does_not_look_complete(
     for name in ["append", "restart", "published", "deleted"] {
         let mut first = fixture.alice().await;
         interrupt_upload(&fixture, &mut first, name).await;
-        assert_eq!(first.command(&format!("SIZE {name}")).await.1, "213 9");
+        assert_eq!(first.command(&format!("SIZE {name}")).await.1, "213 0");
 
         let mut second = fixture.alice().await;
         let append = format!("APPE {name}");
         assert_eq!(second.upload(&append, b"9").await, 550);
         if name != "append" {
-            assert_eq!(second.code("REST 9").await, 350);
-            assert_eq!(second.upload(&format!("STOR {name}"), b"9").await, 226);
+            assert_eq!(second.upload(&format!("STOR {name}"), b"0123456789").await, 226);
         }
         match name {
-            "append" => assert_eq!(first.upload(&append, b"9").await, 226),
+            "append" => assert_eq!(first.upload(&append, b"0123456789").await, 226),
             "published" => assert_eq!(first.upload(&append, b"other").await, 550),
             "deleted" => {
                 assert_eq!(first.code("DELE deleted").await, 250);
@@ -128,18 +127,29 @@ async fn upload_that_was_interrupted_after_its_last_byte_does_not_look_complete(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn resuming_with_other_data_is_refused_and_changes_nothing() {
-    for (prepare, store) in [("SIZE f", "APPE f"), ("REST 9", "STOR f")] {
-        let fixture = Fixture::plain();
-        let mut client = fixture.alice().await;
-        interrupt_upload(&fixture, &mut client, "f").await;
-        client.command(prepare).await;
-        assert_eq!(client.upload(store, b"other").await, 550);
-        assert_eq!(fixture.read_file("f"), None);
-        assert_eq!(client.command("SIZE f").await.1, "213 9");
-        client.command(prepare).await;
-        assert_eq!(client.upload(store, b"9ab").await, 226);
-        assert_eq!(fixture.read_file("f").unwrap(), b"0123456789ab");
+async fn resuming_with_other_data_is_refused() {
+    const START: usize = 100_000 - 64 * 1024;
+    let content = vec![b'x'; 120_000];
+    let mut changed = content.clone();
+    changed[START + 7] = b'y';
+
+    for (prepare, store) in [("SIZE f", "APPE f"), (&format!("REST {START}"), "STOR f")] {
+        for (local, code) in [(&content[..], 226), (&changed[..], 550), (&content[..99_999], 550)] {
+            let fixture = Fixture::plain();
+            let mut client = fixture.alice().await;
+            let mut stream = client.start_transfer("STOR f").await;
+            stream.write_all(&content[..100_000]).await.unwrap();
+            let is_written = |fixture: &Fixture| fixture.staged_sizes() == [100_000];
+            fixture.wait_until("all received data is written", is_written).await;
+            assert_eq!((client.command("ABOR").await.0, client.reply().await.0), (426, 226));
+
+            client.command(prepare).await;
+            assert_eq!(client.upload(store, &local[START..]).await, code, "{store}");
+            assert!(
+                fixture.read_file("f") == (code == 226).then(|| content.clone()),
+                "{store}"
+            );
+        }
     }
 }
 
@@ -149,8 +159,8 @@ async fn command_after_abor_finds_upload_interrupted() {
     let mut client = fixture.alice().await;
     for round in 1..=20 {
         let mut stream = client.start_transfer("APPE f").await;
-        stream.write_all(&vec![b'x'; 100_001]).await.unwrap();
-        let is_written = |fixture: &Fixture| fixture.staged_sizes() == [round * 100_000 + 1];
+        stream.write_all(&vec![b'x'; 100_000 + 65_536]).await.unwrap();
+        let is_written = |fixture: &Fixture| fixture.staged_sizes() == [round * 100_000 + 65_536];
         fixture.wait_until("all received data is written", is_written).await;
         client.send("ABOR\r\nSTAT /\r\nSIZE f").await;
         assert_eq!((client.reply().await.0, client.reply().await.0), (426, 226));

@@ -298,7 +298,8 @@ impl SourcePath {
         Ok(())
     }
 
-    async fn dispose_as(&self, disposal: &Disposal, aside: Option<&str>, version: &str) -> Result<(), Fault> {
+    /// Like [`Source::dispose`], in the way that `disposal` says.
+    pub async fn dispose_as(&self, disposal: &Disposal, aside: Option<&str>, version: &str) -> Result<(), Fault> {
         let endpoint = &self.endpoint;
         let path = self.locate(aside)?;
         let parsed = parse_version(version)?;

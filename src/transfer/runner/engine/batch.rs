@@ -258,7 +258,8 @@ impl TransferRun {
             match self.find_own_output(config, &file).await {
                 Some(output) => {
                     let key = FileKey::new(config.source_storage(), &file.path);
-                    self.queue.push(key, Work::Refuse(Box::new((file, output))));
+                    self.queue
+                        .push(key, Work::Refuse(Box::new((file, super::task::loop_reason(&output)))));
                 }
                 None if config.spec.batch.zip.is_none() => files.push(file),
                 None => match self.history(config, &file).await {

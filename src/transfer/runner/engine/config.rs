@@ -357,20 +357,22 @@ impl Config {
             Fault::new(FaultKind::Failed, message)
         };
 
-        let (endpoint, path) = self.archive_place(view, file, tracking, now)?.ok_or_else(missing)?;
+        let place = self.archive_place(view, file, tracking, ArchiveReason::Delivered, now)?;
+        let (endpoint, path) = place.ok_or_else(missing)?;
         if !endpoint.storage().spec.archive && endpoint.storage().name == *self.source_storage() {
             return Ok(Disposal::Delete);
         }
         Ok(Disposal::Archive(endpoint, path))
     }
 
-    /// Returns where the archive keeps `file` after its delivery, if the transfer has a storage for that. Each attempt on one
+    /// Returns where the archive keeps `file` for `reason`, if the transfer has a storage for that. Each attempt on one
     /// day gets the same path.
     pub(super) fn archive_place(
         &self,
         view: &View,
         file: &SourceFile,
         tracking: Option<&Tracking>,
+        reason: ArchiveReason,
         now: UnixMillis,
     ) -> Result<Option<(Endpoint, VirtualPath)>, Fault> {
         let Some(base) = self.archive_base.clone() else {
@@ -393,7 +395,7 @@ impl Config {
             original,
             tracking_id: tracking.map(|tracking| tracking.id.clone()),
             serial: short_hash(encode_version(file.version).as_bytes()) as u32,
-            reason: ArchiveReason::Delivered,
+            reason,
             account: None,
         };
         let location = entry.location().map_err(|error| name_fault(error.into()))?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_api::transfers::FileState;
 use argosy_delivery::{Hold, Record, Stage};
 use argosy_events::tracking::{DeliverySource, Tracking};
+use argosy_model::catalog::tables::delivered::DeliveredChange;
 use argosy_model::clock::UnixMillis;
 use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
@@ -38,8 +39,13 @@ pub trait StateStore: Send + Sync {
     /// Reads up to `limit` keys that start with `prefix`, from the key `from` on. Only an empty result marks the end.
     async fn list(&self, prefix: &str, from: &str, limit: usize) -> Result<Vec<(String, Vec<u8>)>, StateError>;
 
-    /// Atomically and durably stores or removes values, unless the lease has been lost. A later `list` sees them.
-    async fn store(&self, changes: Vec<(String, Option<String>)>) -> Result<(), StateError>;
+    /// Atomically and durably stores or removes values, unless the lease has been lost. A later `list` sees them,
+    /// and a later view has `delivered`.
+    async fn store(
+        &self,
+        changes: Vec<(String, Option<String>)>,
+        delivered: Vec<DeliveredChange>,
+    ) -> Result<(), StateError>;
 }
 
 /// Identifies a source path. A path can be longer than a key may be.
@@ -128,6 +134,9 @@ pub(super) struct FileDetails {
     /// The administrator who has asked to send the file again, and so counts as its sender.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resent_by: Option<String>,
+    /// The routes that remember this file, by their hashes. To them it is no repeat.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remembered_by: Vec<u64>,
 }
 
 /// The content for which a release is or was awaited.
@@ -138,6 +147,9 @@ pub(super) struct Release {
     pub is_granted: bool,
     #[serde(default)]
     pub reason: HoldReason,
+    /// The tracking ID of the file that this one repeats.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<String>,
 }
 
 /// Where any run finds the only copy of a remote file. It is committed before the file is downloaded.
@@ -184,6 +196,7 @@ impl FileDetails {
             is_in_use: false,
             release: None,
             resent_by: None,
+            remembered_by: Vec::new(),
             arrived: file
                 .marker
                 .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),
@@ -245,6 +258,7 @@ impl FileRow {
 /// A change that waits for its commit. Without a change, it only waits for the earlier ones.
 pub(super) struct Write {
     change: Option<(String, Option<String>)>,
+    delivered: Vec<DeliveredChange>,
     committed: oneshot::Sender<()>,
 }
 
@@ -267,24 +281,22 @@ impl Ledger {
             tokio::time::sleep(GROUP_DELAY).await;
 
             let mut changes = Vec::new();
+            let mut delivered = Vec::new();
             let mut waiting = Vec::new();
             let mut bytes = 0;
-            for Write { change, committed } in
-                std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()))
-            {
-                bytes += change
-                    .as_ref()
-                    .and_then(|(_, value)| value.as_ref())
-                    .map_or(0, String::len);
-                changes.extend(change);
-                waiting.push(committed);
+            for write in std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok())) {
+                let value = write.change.as_ref().and_then(|(_, value)| value.as_ref());
+                bytes += value.map_or(0, String::len);
+                changes.extend(write.change);
+                delivered.extend(write.delivered);
+                waiting.push(write.committed);
                 if waiting.len() == MAX_GROUP_CHANGES || bytes >= MAX_GROUP_BYTES {
                     break;
                 }
             }
 
             if !changes.is_empty() {
-                self.store.store(changes).await?;
+                self.store.store(changes, delivered).await?;
             }
 
             for committed in waiting {
@@ -296,8 +308,21 @@ impl Ledger {
     }
 
     async fn write(&self, change: Option<(String, Option<String>)>) -> Result<(), StateError> {
+        self.write_with(change, Vec::new()).await
+    }
+
+    async fn write_with(
+        &self,
+        change: Option<(String, Option<String>)>,
+        delivered: Vec<DeliveredChange>,
+    ) -> Result<(), StateError> {
         let (committed, receiver) = oneshot::channel();
-        let _ = self.writes.send(Write { change, committed }).await;
+        let write = Write {
+            change,
+            delivered,
+            committed,
+        };
+        let _ = self.writes.send(write).await;
         receiver
             .await
             .map_err(|_| "the transfer has stopped on this node".into())
@@ -310,6 +335,7 @@ impl Ledger {
             .writes
             .send(Write {
                 change,
+                delivered: Vec::new(),
                 committed: oneshot::channel().0,
             })
             .await;
@@ -341,9 +367,15 @@ impl Ledger {
         self.read(&key.row()).await
     }
 
-    pub(super) async fn save_file(&self, key: FileKey, row: Option<&FileRow>) -> Result<(), StateError> {
+    /// Commits the record of a file together with what its routes are to remember.
+    pub(super) async fn save_file(
+        &self,
+        key: FileKey,
+        row: Option<&FileRow>,
+        delivered: Vec<DeliveredChange>,
+    ) -> Result<(), StateError> {
         let value = row.map(serde_json::to_string).transpose()?;
-        self.write(Some((key.row(), value))).await
+        self.write_with(Some((key.row(), value)), delivered).await
     }
 
     /// Reads the next files in the order of their keys. An empty result marks the end.

@@ -13,7 +13,8 @@
 //! | `task`, `attempt` | One file. `attempt::source` says when it is deleted. |
 //! | `renames` | Which destinations have a file under an earlier name |
 //! | `partners` | Which files wait because they came from a disabled partner |
-//! | `release` | Who may release a held file. `attempt::release` holds it. |
+//! | `release` | Who may release a held file. `attempt::release` holds it, and `attempt::repeats` finds a repeat. |
+//! | `growth` | What becomes of a file that its program has gone on writing |
 //! | `config` | The settings with which an attempt has started |
 //! | `control`, `tracking` | Administrators' requests; tracking IDs and resends |
 //! | `ledger` | What is replicated |
@@ -24,6 +25,7 @@ mod attempt;
 mod batch;
 mod config;
 mod control;
+mod growth;
 mod ledger;
 mod outages;
 mod partners;
@@ -40,7 +42,7 @@ mod tracking;
 mod triggers;
 mod trouble;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,6 +52,7 @@ use std::time::Duration;
 use argosy_delivery::Fault;
 use argosy_events::Event;
 use argosy_events::tracking::Tracker;
+use argosy_model::catalog::tables::delivered::{DeliveredChange, DeliveredKey};
 use argosy_model::catalog::{StoragePath, Transfer, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
@@ -65,6 +68,7 @@ use tracing::Instrument;
 
 use self::batch::Batches;
 use self::config::Config;
+use self::growth::TakenFiles;
 pub use self::ledger::StateStore;
 use self::ledger::{FileKey, FileRow, Ledger};
 use self::queue::{Dependency, Queue};
@@ -146,6 +150,9 @@ pub struct TransferRun {
     status: Status,
     troubles: Troubles,
     stranded: Stranded,
+    /// The contents that are being delivered, and that their routes do not remember yet.
+    contents_in_flight: Mutex<HashSet<DeliveredKey>>,
+    taken: TakenFiles,
     /// Signals that a file has been started.
     has_work: Notify,
 }
@@ -193,6 +200,8 @@ impl TransferRun {
             status: Status::default(),
             troubles: Troubles::default(),
             stranded: Stranded::default(),
+            contents_in_flight: Mutex::default(),
+            taken: TakenFiles::default(),
             has_work: Notify::new(),
         });
 
@@ -242,6 +251,7 @@ impl TransferRun {
                 never = self.remove_orphans(&config, &mut needed) => match never {},
                 never = self.replicate_outages(&mut outages) => match never {},
                 never = self.watch_stranded(&config) => match never {},
+                never = self.watch_growth(&config) => match never {},
             }
         }
         Ok(())
@@ -461,7 +471,17 @@ impl TransferRun {
 
     /// Commits or removes the record of a file.
     async fn save_file(&self, key: FileKey, row: Option<&FileRow>) -> Result<(), StateError> {
-        self.ledger.save_file(key, row).await?;
+        self.save_file_with(key, row, Vec::new()).await
+    }
+
+    /// Like [`save_file`](Self::save_file), together with what the file's routes are to remember.
+    async fn save_file_with(
+        &self,
+        key: FileKey,
+        row: Option<&FileRow>,
+        delivered: Vec<DeliveredChange>,
+    ) -> Result<(), StateError> {
+        self.ledger.save_file(key, row, delivered).await?;
         self.queue.set_record(key, row);
         self.troubles.set_record(key, row);
         Ok(())

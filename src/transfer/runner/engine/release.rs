@@ -37,6 +37,7 @@ impl FileRow {
             sha256: release.sha256.clone(),
             since: release.held_at,
             reason: release.reason,
+            original: release.original.clone(),
             tracking_id: tracking.map(|tracking| tracking.id.clone()),
             sender: tracking.and_then(|tracking| tracking.sender.clone()),
         })

@@ -47,6 +47,9 @@ const MAX_CHANGES: usize = 1_000;
 /// Maximum number of tracked files below the source among which those in subfolders are sought.
 const MAX_TRACKED_FILES: usize = 1_000;
 
+/// Maximum number of files of a stopped transfer that one listing gives a tracking ID.
+const MAX_WAITING_FILES: usize = 100;
+
 /// The stranded files of a run.
 #[derive(Default)]
 pub(super) struct Stranded {
@@ -239,9 +242,12 @@ impl Watch<'_> {
     async fn find_unmatched(&self) -> Option<(StrandedFiles, Option<Snapshot>)> {
         let selector = &self.config.selector;
         let mut unmatched = StrandedFiles::default();
+        let mut waiting = Vec::new();
         let mut add = |file: &SourceFile| {
             if let Some(mismatch) = self.judge(file) {
                 unmatched.add(file, || selector.describe(mismatch));
+            } else if waiting.len() < MAX_WAITING_FILES && self.waits_for_a_person(file) {
+                waiting.push(file.clone());
             }
         };
 
@@ -254,7 +260,26 @@ impl Watch<'_> {
             }
         }
 
-        Some((unmatched, visit.snapshot))
+        // Alerts follow from events, which the file of another program does not have yet.
+        let now = self.run.node.clock.now();
+        let mut snapshot = visit.snapshot;
+        for file in waiting {
+            if file.arrived + self.config.spec.source.stable_for.0 <= now {
+                self.run.identify(self.config, &file).await;
+            } else {
+                snapshot = None;
+            }
+        }
+
+        Some((unmatched, snapshot))
+    }
+
+    /// Returns whether the transfer would take `file` if someone resumed or started it.
+    fn waits_for_a_person(&self, file: &SourceFile) -> bool {
+        let spec = &self.config.spec;
+        let is_stopped = spec.trigger.manual || spec.paused && self.config.pause_end.is_none();
+        let key = FileKey::new(&self.source.storage, &file.path);
+        is_stopped && self.config.selector.takes(file) && !self.run.queue.is_recorded(key, file)
     }
 
     /// Returns where files may have arrived below a source that is not recursive.

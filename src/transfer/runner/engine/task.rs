@@ -54,7 +54,7 @@ pub(super) fn run(
 
         let delay = match work {
             Work::Deliver(file) => task.deliver(file).boxed().await?,
-            Work::Refuse(work) => task.refuse(work.0, &work.1).boxed().await?,
+            Work::Refuse(work) => task.refuse(work.0, work.1).boxed().await?,
             Work::Batch(batch) => task.deliver_batch(&batch).boxed().await?,
             Work::Settle(work) => task.settle(&work.0, work.1).boxed().await?,
             Work::Resume => task.resume().await?,
@@ -100,7 +100,7 @@ fn report_salvaged(run: &TransferRun, config: &Config) {
     }
 }
 
-fn loop_reason(output: &StoragePath) -> String {
+pub(super) fn loop_reason(output: &StoragePath) -> String {
     format!(
         "the transfer itself has written this file as {output}, which is in its source; change one of the folders, \
          and move the file away"
@@ -346,8 +346,8 @@ impl<'a> Task<'a> {
         Ok(delay)
     }
 
-    /// Holds a file as failed that this run has written as `output`.
-    async fn refuse(&self, mut file: SourceFile, output: &StoragePath) -> Result<Duration, StateError> {
+    /// Holds a file as failed without an attempt.
+    async fn refuse(&self, mut file: SourceFile, reason: String) -> Result<Duration, StateError> {
         let Lookup::Same { version, listed } = self.look_up(&file).await? else {
             return Ok(Duration::ZERO);
         };
@@ -356,7 +356,7 @@ impl<'a> Task<'a> {
             return Ok(delay);
         }
         let attempt = self.begin(file, listed, None)?;
-        Ok(attempt.fail(loop_reason(output), 0).boxed().await?)
+        Ok(attempt.fail(reason, 0).boxed().await?)
     }
 
     /// Counts an attempt at a file that was not as it was listed. It has no record, and the next scan may list it again.
@@ -517,7 +517,10 @@ impl<'a> Task<'a> {
                 attempt.save(Some(&record)).await?;
             }
             FileAction::Skip => attempt.skip(record).boxed().await?,
-            FileAction::Forget => attempt.save(None).await?,
+            FileAction::Forget => {
+                attempt.forget_deliveries();
+                attempt.save(None).await?;
+            }
             // Only `Work::Release` says who releases what.
             FileAction::Release => return Ok(false),
         }

@@ -15,6 +15,8 @@ use argosy_automation::script::ScriptPolicy;
 use argosy_events::metrics::{Metrics, Samples};
 use argosy_events::tracking::Tracker;
 use argosy_events::{Event, Journal};
+use argosy_model::catalog::OperationalOp;
+use argosy_model::catalog::tables::delivered::DeliveredChange;
 use argosy_model::catalog::{Kind, ObjectId, ObjectKey, Transfer, View};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
@@ -290,8 +292,18 @@ impl StateStore for Lease {
         Ok(Lease::list(self, prefix, from, limit).await?)
     }
 
-    async fn store(&self, changes: Vec<(String, Option<String>)>) -> Result<(), StateError> {
-        self.store_all(changes).await?;
+    async fn store(
+        &self,
+        changes: Vec<(String, Option<String>)>,
+        mut delivered: Vec<DeliveredChange>,
+    ) -> Result<(), StateError> {
+        // Members of 0.1.0 cannot apply these.
+        if self.feature_level() < 2 {
+            delivered.clear();
+        }
+
+        let operations = delivered.into_iter().map(Box::new).map(OperationalOp::Delivered);
+        self.store_with(changes, operations.collect()).await?;
         Ok(())
     }
 }

@@ -39,7 +39,7 @@ impl Selector {
     }
 
     /// Returns whether `file` passes every filter, and is to be delivered.
-    pub(super) fn takes(&self, file: &SourceFile) -> bool {
+    pub(crate) fn takes(&self, file: &SourceFile) -> bool {
         !self.is_retention
             && self.watches(&file.path)
             && !self.is_marker(&file.path)

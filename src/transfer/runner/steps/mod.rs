@@ -83,8 +83,37 @@ pub struct StepOutputs {
     pub source_sha256: [u8; 32],
     /// The size of the source file as it was read, which limits the output of further steps.
     source_size: u64,
+    /// What the last `pgp-decrypt` has yielded. Unlike an encrypted source, it is the same each time a file is sent.
+    pub decrypted: Option<Digest>,
     /// The files to deliver, sorted by name. An empty archive yields none.
     pub files: Vec<StepOutput>,
+}
+
+/// Identifies content.
+#[derive(Debug, Clone)]
+pub struct Digest {
+    /// Its SHA-256 in hexadecimal.
+    pub sha256: String,
+    /// Its size in bytes.
+    pub size: u64,
+}
+
+impl Digest {
+    /// Returns the digest of the content of `files`, one after the other.
+    async fn of(files: &[StepOutput]) -> io::Result<Self> {
+        let mut hash = argosy_storage::PrefixHash::default();
+        for file in files {
+            let mut chunks = file.read(0);
+            while let Some(chunk) = futures_util::TryStreamExt::try_next(&mut chunks).await? {
+                hash.extend(&chunk);
+            }
+        }
+
+        Ok(Self {
+            size: hash.length(),
+            sha256: hash.finish(),
+        })
+    }
 }
 
 /// A file that the steps produced. It is deleted when the last clone is dropped.
@@ -196,6 +225,7 @@ impl Pipeline {
         let input = StepOutputs {
             source_sha256: run.sha256,
             source_size: input.size(),
+            decrypted: None,
             files: vec![input],
         };
         self.apply(source, steps, input).await
@@ -258,6 +288,7 @@ impl Pipeline {
     ) -> Result<StepOutputs, StepError> {
         let mut run = Run::new(self, source, input.source_sha256);
         let source_size = input.source_size;
+        let mut decrypted = input.decrypted;
         let mut files = input.files;
 
         for step in steps {
@@ -287,11 +318,16 @@ impl Pipeline {
                     (files, _) = run.report(step.type_name(), detail, result)?;
                 }
             }
+
+            if matches!(step, Step::PgpDecrypt(_)) {
+                decrypted = Some(Digest::of(&files).await?);
+            }
         }
 
         Ok(StepOutputs {
             source_sha256: run.sha256,
             source_size,
+            decrypted,
             files,
         })
     }

@@ -48,6 +48,9 @@ pub struct FileRecord {
     pub sha256: Option<String>,
     /// How far its sender is.
     pub progress: Progress,
+    /// Whether a transfer holds the file as a repeat, so that its sender can replace it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     /// The node that takes the next step, unless it is down.
     pub node: NodeId,
     /// The log index of the last change. The state machine sets it.
@@ -225,9 +228,11 @@ impl FileRecords {
     }
 
     /// Iterates over the records of the files that `connection` has used last.
-    pub fn of_connection(&self, connection: u64) -> impl Iterator<Item = &RecordId> {
-        let rest = self.by_connection.range((connection, RecordId::new())..);
-        rest.map_while(move |(other, id)| (*other == connection).then_some(id))
+    ///
+    /// An ID starts with its time, so the latest upload comes last.
+    pub fn of_connection(&self, connection: u64) -> impl DoubleEndedIterator<Item = &RecordId> {
+        let ids = (connection, RecordId::new())..(connection, char::MAX.to_string());
+        self.by_connection.range(ids).map(|(_, id)| id)
     }
 
     /// Iterates over the records that differ in `next`. The cost is proportional to the number of changes.
@@ -429,6 +434,7 @@ mod tests {
                     finished: None,
                     connection: Some(7),
                 },
+                is_held: false,
                 node: NodeId(1),
                 revision: 0,
             };

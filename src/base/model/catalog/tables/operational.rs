@@ -15,11 +15,13 @@ use super::alerts::{Alert, AlertOp};
 use super::as2_messages::{As2Messages, As2Op};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
+use super::delivered::{DeliveredChange, DeliveredFiles};
 use super::file_records::{FileRecords, RecordChange};
 use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::intents::{IntentOp, Intents};
 use super::last_applied::LastApplied;
 use super::migrations::{EncryptedSince, Migration, MigrationMode, MigrationOp};
+use super::moves::{MoveChange, PendingMove};
 use super::past_use::PastUse;
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::refused_logins::{LoginOp, RefusedLogin};
@@ -170,6 +172,10 @@ pub struct OperationalState {
     pub claims: Table<Claim>,
     /// The uploads that are in flight.
     pub file_records: FileRecords,
+    /// What each route has delivered lately.
+    pub delivered: DeliveredFiles,
+    /// The moves that may have left a file under two names.
+    pub moves: Table<PendingMove>,
     /// What members of 0.1.0 are doing to which names.
     pub intents: Intents,
     /// The running or last migration of each encrypted storage.
@@ -242,6 +248,10 @@ pub enum OperationalOp {
     Claim(ClaimOp),
     /// Changes the record of an upload. It needs feature level 2.
     FileRecord(Box<RecordChange>),
+    /// Changes what a route remembers of its deliveries. It needs feature level 2.
+    Delivered(Box<DeliveredChange>),
+    /// Begins or ends a move that is a copy and a deletion. It needs feature level 2.
+    Move(Box<MoveChange>),
     /// Begins or ends the work of an account on a name. Only members of 0.1.0 propose it.
     Intent(IntentOp),
     /// Starts a migration of an encrypted storage, or records its progress.
@@ -381,6 +391,8 @@ impl OperationalState {
                 self.journals.reset(changes);
                 self.shares.reset(changes);
                 self.file_records.reset(at, changes);
+                // The files have changed since these began.
+                changes.extend(self.moves.clone().keys().map(|id| self.moves.delete(id)));
             }
             OperationalOp::Files { storage, change } => changes.push(self.storage_files.apply(storage, *change, at)),
             OperationalOp::Journal { journal, change } => changes.push(self.journals.apply(journal, *change)),
@@ -408,6 +420,8 @@ impl OperationalState {
                 self.file_records.apply(change, revision, at, changes)?;
                 self.intents.clear(changes);
             }
+            OperationalOp::Delivered(change) => self.delivered.apply(change, at, changes),
+            OperationalOp::Move(change) => changes.extend(self.moves.apply(change)),
             OperationalOp::Intent(change) => self.intents.apply(change, at, changes),
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
@@ -458,6 +472,8 @@ impl OperationalState {
             || self.revocations.restore(key, row)?
             || self.claims.restore(key, row)?
             || self.file_records.restore(key, row)?
+            || self.delivered.restore(key, row)?
+            || self.moves.restore(key, row)?
             || self.intents.restore(key, row)?
             || self.refused_logins.restore(key, row)?
             || self.as2_messages.restore(key, row)?

@@ -388,13 +388,14 @@ impl PartStream {
         Ok(())
     }
 
-    /// Returns how much of the end of `part_bytes` bytes is needed to read the last byte of the content.
+    /// Returns how much of the end of `part_bytes` bytes is needed to compare the end of the content.
     fn end_length(&self, part_bytes: u64) -> usize {
+        let compared = crate::limits::RESUME_OVERLAP_BYTES as usize;
         if self.record().header.is_empty() {
-            return 1;
+            return compared;
         }
-        // The last block of an encrypted file can be without content.
-        BLOCK_BYTES + (part_bytes % BLOCK_BYTES as u64) as usize
+        // A block of an encrypted file is larger than its content, and can only be read whole.
+        compared + 2 * BLOCK_BYTES + (part_bytes % BLOCK_BYTES as u64) as usize
     }
 
     fn early_bytes(&self) -> usize {

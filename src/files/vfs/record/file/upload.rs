@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use argosy_events::tracking::Tracking;
-use argosy_model::catalog::tables::file_records::{RecordId, Stage};
+use argosy_model::catalog::tables::file_records::{FileRecord, RecordId, Stage};
 use argosy_model::path::VirtualPath;
-use argosy_records::{Named, NewFile, Table};
+use argosy_records::{Known, Named, NewFile, Table};
 use argosy_storage::names::ContentName;
 use argosy_storage::{
-    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenOptions, OpenResult, Precondition,
-    PrefixHash, Published, Request, WritableFile,
+    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, MountedPath, OpenOptions, OpenResult,
+    Precondition, PrefixHash, Published, Request, WritableFile,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -40,6 +40,8 @@ struct Closing {
     replaced: Option<Unpublished>,
     /// Its record, or that of the sender's upload whose content has never been stored.
     replaced_record: Option<RecordId>,
+    /// The sender's file that has the name for which this one is meant. `location` is then a name of its own.
+    predecessor: Option<Known>,
     has_precondition: bool,
     content_name: Option<Bytes>,
 }
@@ -115,7 +117,7 @@ impl Upload {
     /// Decides whether the file may have its name, and tells the storage how to store it.
     async fn prepare(&self) -> Result<Closing, VfsError> {
         let location = self.file.current_location();
-        let location = location.unwrap_or_else(|| self.opened.location.clone());
+        let mut location = location.unwrap_or_else(|| self.opened.location.clone());
         let client = self.layer.client.as_deref();
         let tracking = client.and_then(OpContext::take_closing_tracking);
         let mut precondition = self.precondition.lock().take();
@@ -123,6 +125,21 @@ impl Upload {
 
         let mut content_name = self.content_name(&location, tracking.as_ref());
         let mut replaced = self.layer.find(&self.request_for(&location)).await?;
+
+        let mut predecessor = None;
+        if let Some(client) = client
+            && client.is_next_file()
+            && content_name.is_some()
+            && !has_precondition
+            && let Some(path) = client.own_name(&location.path)
+            && let Some(earlier) = replaced.take()
+        {
+            predecessor = Some(earlier.known);
+            location = Location::from(MountedPath {
+                path,
+                ..location.mounted
+            });
+        }
 
         if let Some(existing) = &replaced {
             client.inspect(|client| client.check_allowance(&existing.attributes));
@@ -159,6 +176,7 @@ impl Upload {
             tracking,
             replaced,
             replaced_record,
+            predecessor,
             has_precondition,
         })
     }
@@ -219,6 +237,29 @@ impl Upload {
             closing.apply(named.map_err(explain)?, stored);
         }
         Ok(committed)
+    }
+
+    /// Gives the upload, which is `stored` and has the name `own`, the name of `predecessor` if a transfer frees that in time.
+    async fn follow(&self, predecessor: &Known, own: &Location, stored: &mut Published) {
+        let Some(client) = &self.layer.client else { return };
+        let records = &self.layer.vfs.records;
+        let wanted = &stored.location.mounted;
+
+        if client.free_name(predecessor, wanted).await
+            && let Some(known) = records.unpublished_at(&place_of(&own.mounted))
+        {
+            let record = FileRecord {
+                place: place_of(wanted),
+                progress: client.new_progress(&stored.location, known.record.progress.size, false),
+                ..FileRecord::clone(&known.record)
+            };
+            if records.commit(vec![known.change_to(Some(record))]).await == Ok(true) {
+                return;
+            }
+        }
+
+        client.last_alias.set(&wanted.path, &own.path);
+        stored.location = own.clone();
     }
 
     /// Describes the upload if its record can be committed while its content is being stored.
@@ -331,7 +372,13 @@ impl WritableFile for Upload {
             }
         };
 
-        self.store(&closing).boxed().await
+        let mut committed = self.store(&closing).boxed().await?;
+        if let Some(predecessor) = &closing.predecessor
+            && let Committed::Published(stored) = &mut committed
+        {
+            self.follow(predecessor, &closing.location, stored).boxed().await;
+        }
+        Ok(committed)
     }
 
     fn set_precondition(&self, precondition: Precondition) -> Result<(), VfsError> {

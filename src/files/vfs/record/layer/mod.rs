@@ -362,7 +362,23 @@ impl RecordLayer {
         self.settle_all(&request.mounted).await?;
 
         let known = self.vfs.records.at(&place_of(&request.mounted));
-        let renamed = self.stored.rename(request, to, overwrite).await?;
+        let rename = self.stored.rename(request, to, overwrite);
+        let storage = &request.mounted.storage.spec;
+        let may_rename = |file_type| {
+            request
+                .caller
+                .authorize_rename(file_type, &from, &to.clone().into())
+                .is_ok()
+        };
+
+        let is_copy = !storage.is_remote() && !storage.capabilities().atomic_rename;
+        let renamed = if is_copy && may_rename(FileType::File) {
+            let covers_folder = may_rename(FileType::Folder);
+            let old = place_of(&request.mounted);
+            self.vfs.guard_move(old, place_of(to), covers_folder, rename).await?
+        } else {
+            rename.await?
+        };
         if renamed.attributes.is_none() {
             return Ok(renamed);
         }

@@ -64,7 +64,7 @@ async fn interrupt(user: &User, file: OpenFile) -> usize {
         if let Ok(attributes) = user.lstat("/a").await
             && attributes.file_type == crate::FileType::Partial
         {
-            return attributes.size as usize + 1;
+            return user.size("/a").await.unwrap() as usize;
         }
     }
 }
@@ -139,18 +139,18 @@ async fn random_changes_match_a_plain_file() {
 #[tokio::test]
 async fn resumed_upload_compares_repeated_data() {
     let boundary = plain_size(2 * BLOCK_BYTES as u64) as usize;
-    for length in [1, boundary, boundary + 1] {
-        let (_fixture, user) = set_up();
-        let data = content(0, length);
-        assert_eq!(interrupt(&user, user.start_upload("/a", &data).await).await, length);
-        let file = user.open("/a", &appending()).await.unwrap();
-        let last = length - 1;
-        assert_eq!(file.has_stored(0, &data).await, Ok(true));
-        assert_eq!(file.has_stored(last as u64, &[data[last]]).await, Ok(true));
-        assert_eq!(file.has_stored(last as u64, &[!data[last]]).await, Ok(false));
-        file.commit().await.unwrap();
-        let published = user.open("/a", &appending()).await.unwrap();
-        assert_eq!(published.has_stored(0, &data).await, Ok(false));
+    for length in [1, boundary, boundary + 1, 5 * boundary] {
+        for is_same in [true, false] {
+            let (_fixture, user) = set_up();
+            let mut data = content(0, length);
+            assert_eq!(interrupt(&user, user.start_upload("/a", &data).await).await, length);
+
+            let start = user.lstat("/a").await.unwrap().size;
+            data[start as usize] ^= u8::from(!is_same);
+            let file = user.open("/a", &appending()).await.unwrap();
+            let written = file.write_at(start, Bytes::from(data).slice(start as usize..)).await;
+            assert_eq!(written.and(file.commit().await).is_ok(), is_same, "{length}");
+        }
     }
 }
 

@@ -83,9 +83,12 @@ async fn sender_can_change_only_its_own_upload_and_only_until_the_handover() {
 
             let result = change(alice, how, file).await;
             let is_changed = inbox.content(file).await.as_deref() != Some(b"old");
+            // The next file of the sender is accepted without replacing the earlier one.
+            let is_own = file == "/a" && !matches!(case, "another sender" | "replaced outside");
+            let may_follow = is_own && after == AfterDelivery::Delete && matches!(how, "replace" | "rename over");
             assert_eq!(
                 [result.is_ok(), is_changed],
-                [is_allowed; 2],
+                [is_allowed || may_follow, is_allowed],
                 "{how} {file}, {case}, {after:?}: {result:?}"
             );
         }
@@ -122,7 +125,7 @@ async fn refused_upload_does_not_make_the_waiting_file_wait_longer() {
     let first = *inbox.announced.lock().last().unwrap();
 
     inbox.wait(20).await;
-    inbox.alice.upload("/a", b"status 2").await.unwrap_err();
+    inbox.alice.upload("/a", b"status").await.unwrap_err();
     assert_eq!(inbox.announced.lock().iter().max().unwrap().used, first.used);
 
     inbox.wait(10).await;
@@ -145,8 +148,113 @@ async fn only_its_sender_can_replace_a_file_that_looks_cancelled() {
         inbox.wait(3600).await;
 
         inbox.bob.upload("/a", b"other").await.unwrap_err();
-        assert!(inbox.alice.open("/a", &resuming()).await.is_err(), "{size}");
-        assert_eq!(inbox.alice.upload("/a", b"whole").await.is_ok(), is_held, "{size}");
+        inbox.alice.upload("/a", b"whole").await.unwrap();
+        assert_eq!(inbox.content("/a").await.unwrap() == b"whole", is_held, "{size}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_same_file_continues_one_that_looks_cancelled() {
+    const BLOCK: usize = argosy_model::hold::UPLOAD_BLOCK_BYTES as usize;
+
+    for (start, byte, is_accepted) in [(BLOCK, 1, true), (BLOCK, 2, false), (2 * BLOCK, 1, false)] {
+        let inbox = Inbox::new();
+        inbox.alice.upload("/a", &vec![1; 2 * BLOCK]).await.unwrap();
+        inbox.leave(Departure::Logout).await;
+        inbox.wait(3600).await;
+        assert_eq!(inbox.alice.lstat("/a").await.unwrap().size, BLOCK as u64);
+
+        let options = OpenOptions {
+            append: true,
+            ..resuming()
+        };
+        let file = inbox.alice.open("/a", &options).await.unwrap();
+        let rest = Bytes::from(vec![byte; 2 * BLOCK + 7 - start]);
+        let written = file.write_at(start as u64, rest).await;
+        assert_eq!(written.and(file.commit().await).is_ok(), is_accepted, "{start} {byte}");
+
+        let size = 2 * BLOCK + if is_accepted { 7 } else { 0 };
+        assert!(inbox.content("/a").await.unwrap() == vec![1; size], "{start} {byte}");
+    }
+}
+
+#[tokio::test]
+async fn next_file_gets_the_name_once_the_transfer_has_taken_the_earlier_one() {
+    for (how, is_handed_over) in [
+        ("truncate", false),
+        ("truncate", true),
+        ("rewrite", true),
+        ("rename", false),
+    ] {
+        let inbox = Inbox::new();
+        inbox.alice.upload("/a", b"status 1").await.unwrap();
+        if is_handed_over {
+            inbox.leave(Departure::Logout).await;
+        }
+
+        let view = (inbox.alice.vfs.inner.view)();
+        let source = &view.transfers.get("route").unwrap().spec.source;
+        let take = async {
+            while inbox.announced.lock().last().unwrap().due(source) > inbox.fixture.clock.now()
+                || !inbox.fixture.on_disk("a").exists()
+            {
+                tokio::task::yield_now().await;
+            }
+            let taken = inbox.fixture.read_file("a");
+            std::fs::remove_file(inbox.fixture.on_disk("a")).unwrap();
+            taken
+        };
+
+        let (sent, taken) = tokio::join!(send(&inbox.alice, how, b"status 2"), take);
+        assert_eq!(
+            (sent, taken.unwrap().as_slice()),
+            (Ok(()), b"status 1".as_slice()),
+            "{how}"
+        );
+        assert_eq!(inbox.content("/a").await.unwrap(), b"status 2", "{how}");
+    }
+}
+
+#[tokio::test]
+async fn next_file_gets_a_name_of_its_own_while_the_transfer_stands_still() {
+    let inbox = Inbox::new();
+    let contents = [&b"1"[..], b"22", b"333", b"4444"];
+    for (how, content) in ["truncate", "truncate", "rewrite", "rename"].into_iter().zip(contents) {
+        send(&inbox.alice, how, content).await.unwrap();
+        assert_eq!(inbox.alice.lstat("/a").await.unwrap().size, content.len() as u64);
+    }
+
+    // A client that believes that it continues the earlier file must not create one with a gap.
+    let file = inbox.alice.open("/a", &resuming()).await.unwrap();
+    let written = file.write_at(1, Bytes::from("5")).await;
+    assert!(written.and(file.commit().await).is_err());
+
+    inbox.wait(30).await;
+    let names = inbox.stored_names();
+    let mut stored = Vec::from_iter(names.iter().map(|name| inbox.fixture.read_file(name).unwrap()));
+    stored.sort();
+    assert_eq!(stored, contents);
+    assert!(names.iter().all(|name| crate::name_as_sent(&path(name)) == path("/a")));
+}
+
+#[tokio::test]
+async fn files_wait_for_a_late_rename_only_if_their_names_may_not_be_final() {
+    for (extension, waits) in [("csv.new", true), ("inprogress", true), ("CSV", false), ("001", false)] {
+        let inbox = Inbox::new();
+        let first = format!("0.{extension}");
+        for number in 0..6 {
+            inbox
+                .alice
+                .upload(&format!("/{number}.{extension}"), b"1")
+                .await
+                .unwrap();
+            inbox.wait(15).await;
+        }
+        assert_eq!(!inbox.stored_names().contains(&first), waits, "{extension}");
+
+        // The sender stays connected, and never renames.
+        inbox.wait(15).await;
+        assert!(inbox.stored_names().contains(&first), "{extension}");
     }
 }
 
@@ -165,7 +273,12 @@ async fn waiting_upload_is_replaced_only_by_a_retry() {
             inbox.alice.upload("/a", b"order 1").await.unwrap();
 
             let result = send(&inbox.alice, how, content.as_bytes()).await;
-            assert_eq!(result.is_ok(), is_retry, "{how} {content:?}: {result:?}");
+            let is_next_file = how == "rename" || how == "truncate" && content.starts_with("order 2");
+            assert_eq!(
+                result.is_ok(),
+                is_retry || is_next_file,
+                "{how} {content:?}: {result:?}"
+            );
 
             let expected = if is_retry { content } else { "order 1" };
             assert_eq!(inbox.content("/a").await.unwrap(), expected.as_bytes(), "{how}");
@@ -174,8 +287,8 @@ async fn waiting_upload_is_replaced_only_by_a_retry() {
 }
 
 #[tokio::test]
-async fn different_file_is_refused_before_the_close() {
-    let Inbox { alice, .. } = &Inbox::new();
+async fn different_file_that_would_replace_a_kept_one_is_refused_before_the_close() {
+    let Inbox { alice, .. } = &Inbox::with_transfer(AfterDelivery::Keep);
     alice.upload("/a", b"order 1").await.unwrap();
 
     let file = alice.open("/a", &writing()).await.unwrap();

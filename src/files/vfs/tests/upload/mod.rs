@@ -6,6 +6,7 @@ mod handover;
 pub(super) mod inbox;
 mod inspection;
 mod mixed;
+mod moves;
 mod partial;
 mod records;
 mod renamed;

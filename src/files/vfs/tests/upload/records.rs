@@ -250,10 +250,10 @@ async fn file_is_back_in_its_folder_after_a_restore_before_any_job_runs() {
     let repeating = inbox.after_restore("alice");
     repeating.vfs.inner.search_for_strays().await;
     assert_eq!(repeating.download("/day/a").await.unwrap(), b"order");
-    assert_eq!(
-        repeating.upload("/day/a", b"order").await,
-        Err(VfsError::Denied(Operation::Overwrite))
-    );
+
+    // It counts as handed over, so another upload does not replace it.
+    repeating.upload("/day/a", b"order 2").await.unwrap();
+    assert_eq!(repeating.download("/day/a").await.unwrap(), b"order");
 
     repeating.vfs.follow_records_once().await;
     assert_eq!(std::fs::read_dir(inbox.fixture.on_disk("day")).unwrap().count(), 1);

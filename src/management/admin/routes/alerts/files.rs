@@ -64,13 +64,18 @@ impl Pending<'_> {
         ObjectKey::new(Kind::Transfer, &self.transfer.name)
     }
 
+    /// Returns whether the file is held. A change of the transfer can end a hold without an event.
     fn is_held(&self) -> bool {
-        self.hold_reason().is_some()
+        let spec = &self.transfer.spec;
+        match self.delivery.hold {
+            Some(HoldReason::Repeat) if spec.holds_repeats() => true,
+            Some(_) => spec.hold_reason(self.delivery.source.size, true).is_some(),
+            None => false,
+        }
     }
 
-    fn hold_reason(&self) -> Option<HoldReason> {
-        let reason = self.transfer.spec.hold_reason(self.delivery.source.size, true)?;
-        self.delivery.awaits_release.then_some(reason)
+    fn doubt(&self) -> Option<String> {
+        self.delivery.hold?.doubt(self.delivery.original.as_deref())
     }
 
     fn place(&self) -> Place<'_> {
@@ -380,7 +385,7 @@ impl<'a> Explainer<'a> {
 
         Explanation {
             cause: Some(Cause::Held),
-            detail: pending.hold_reason().and_then(HoldReason::doubt).map(str::to_owned),
+            detail: pending.doubt(),
             ..by_alert.unwrap_or_else(|| waiting("The file waits to be released", next, place.since))
         }
     }

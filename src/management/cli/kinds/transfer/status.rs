@@ -203,7 +203,14 @@ fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
     let held = failed.iter().filter_map(|file| {
         let held = file.held.as_ref()?;
         let size = compact_size(file.size);
-        Some(json!({ "path": file.path.to_string(), "size": size, "sender": held.sender, "sha256": held.sha256 }))
+        Some(json!({
+            "path": file.path.to_string(),
+            "size": size,
+            "sender": held.sender,
+            "sha256": held.sha256,
+            "reason": held.reason,
+            "original": held.original,
+        }))
     });
     let failed = failed.iter().filter(|file| file.held.is_none()).map(|file| {
         json!({

@@ -332,6 +332,10 @@ impl Attempt<'_> {
             own.map_err(step_fault),
         )?;
 
+        if let Some(plain) = &own.decrypted {
+            self.check_decrypted(route, plain, content).boxed().await?;
+        }
+
         let files = own.files.into_iter().map(|file| OutputFile {
             name: file.name.as_bytes().to_vec(),
             content: copy::Content::local(file.size(), move |offset| file.read(offset)),
@@ -536,7 +540,8 @@ impl Destinations for Attempt<'_> {
     async fn outputs(&self, key: &str, content: Content<'_>) -> Result<Outputs, Fault> {
         let unmatched = |_| Fault::new(FaultKind::Permanent, "the file matches the filter of no destination");
         let route = self.route(key).map_err(unmatched)?;
-        self.check_release(key, content).boxed().await?;
+        self.check_unused().boxed().await?;
+        self.check_holds(route, content).boxed().await?;
         self.check_recovery(route).await?;
         self.outputs.clear();
         self.check_resent_copy(content).boxed().await?;
@@ -597,6 +602,11 @@ impl Destinations for Attempt<'_> {
             Err(outage) => Err(outage),
         };
         self.yield_slot();
+
+        let may_arrive = |fault: &Fault| matches!(fault.kind, FaultKind::Unknown | FaultKind::Vanished);
+        if written.as_ref().err().is_none_or(may_arrive) {
+            self.remember_delivery(route);
+        }
         self.watch(dependency, &handle.storage, written)
     }
 

@@ -8,6 +8,7 @@ mod outcome;
 mod partners;
 mod record;
 mod release;
+mod repeats;
 mod slot;
 mod source;
 
@@ -27,6 +28,7 @@ use self::destinations::OutputFiles;
 use self::partners::PartnerWaits;
 use self::record::FileRecord;
 use self::release::ReleaseCheck;
+use self::repeats::Repeats;
 use self::slot::Slot;
 use super::TransferRun;
 use super::batch::{Batch, Member};
@@ -68,6 +70,7 @@ pub(super) struct Attempt<'a> {
     failure: Mutex<Option<String>>,
     partner_waits: PartnerWaits,
     release_check: ReleaseCheck,
+    repeats: Repeats<'a>,
 }
 
 fn step_fault(error: StepError) -> Fault {
@@ -134,6 +137,7 @@ impl<'a> Attempt<'a> {
             failure: Mutex::new(None),
             partner_waits: PartnerWaits::default(),
             release_check: ReleaseCheck::default(),
+            repeats: Repeats::new(run),
         }
     }
 
@@ -222,6 +226,11 @@ impl<'a> Attempt<'a> {
         };
         self.has_noted_outage.store(true, Ordering::Relaxed);
         Err(fault)
+    }
+
+    /// Keeps an outage that concerns only this file from being attributed to the source.
+    fn note_own_outage(&self) {
+        self.has_noted_outage.store(true, Ordering::Relaxed);
     }
 
     fn check_partners(&self, dependency: &Dependency) -> Result<(), Fault> {

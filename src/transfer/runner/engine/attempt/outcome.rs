@@ -61,12 +61,25 @@ impl Attempt<'_> {
     pub async fn skip(&self, record: Record<Handle>) -> Result<(), Fenced> {
         let _ = self.source.remove_redundant_copy().await;
         let copy = self.source.copies().abandon().await;
+
+        let mut is_discarded = false;
+        if record.hold == Some(Hold::Unreleased) && self.is_doubtful() && !record.has_progress() {
+            self.set_replaceable(false).await;
+            is_discarded = self.discard_source().boxed().await.unwrap_or_else(|fault| {
+                tracing::warn!(error = %fault.message, path = %self.file.path, "failed to archive a skipped file");
+                false
+            });
+        }
+
         self.protocol().skip(record).boxed().await?;
         let mut reason = "an administrator skipped the file".to_owned();
         if let Some(copy) = copy {
             reason += &format!("; its download remains in {copy}");
         }
-        let file = self.describe(None);
+        if is_discarded {
+            reason += ", which is now in the archive";
+        }
+        let file = self.describe_moved();
         (self.run.node.record)(Event::TransferSkipped { file, reason });
         Ok(())
     }
@@ -103,7 +116,7 @@ impl Attempt<'_> {
 
         if self.run.queue.state(self.key) != Some(FileState::Active) {
             let is_unreleased = record.hold == Some(Hold::Unreleased);
-            if is_unreleased && self.hold_reason().is_none() {
+            if is_unreleased && self.hold_reason().is_none() && !self.is_held_as_repeat() {
                 return self.end_hold(record).boxed().await.map(|()| Duration::ZERO);
             }
 
@@ -333,6 +346,12 @@ impl Attempt<'_> {
         };
         let file = self.describe_moved();
         (self.run.node.record)(Event::TransferCompleted { file, action });
+        if action == SourceAction::Archived
+            && self.is_foreign()
+            && let Some(archived) = self.source.moved_to()
+        {
+            self.run.taken.add(&self.file, archived);
+        }
         self.run.status.count_completion(self.file.version.size);
         if self.config.spec.after != AfterDelivery::Keep {
             self.run.queue.note_removed(self.record.listed());

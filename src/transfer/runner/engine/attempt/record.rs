@@ -47,6 +47,19 @@ impl FileRecord {
         self.details.lock().arrived
     }
 
+    /// Returns whether the file has arrived through Argosy.
+    pub(super) fn is_announced(&self) -> bool {
+        self.details.lock().is_announced
+    }
+
+    pub(super) fn is_remembered_by(&self, route: u64) -> bool {
+        self.details.lock().remembered_by.contains(&route)
+    }
+
+    pub(super) fn set_remembered_by(&self, route: u64) {
+        self.details.lock().remembered_by.push(route);
+    }
+
     /// Returns the fingerprint under which scans list the file.
     pub(super) fn listed(&self) -> u64 {
         self.details.lock().listed
@@ -138,6 +151,7 @@ impl Attempt<'_> {
         if record.stage == Stage::Kept {
             file.copy = None;
             file.sequences.clear();
+            file.remembered_by.clear();
         }
 
         let mut row = FileRow {
@@ -174,7 +188,10 @@ impl Records<Handle> for Attempt<'_> {
             self.run.note_member_delivered(self.source.path()).await;
         }
         let row = record.map(|record| self.row(record));
-        let saved = self.run.save_file(self.key, row.as_ref()).await;
+        let saved = self
+            .run
+            .save_file_with(self.key, row.as_ref(), self.repeats.take_changes())
+            .await;
         saved.map_err(|error| Fenced(error.to_string()))?;
         let previous = std::mem::replace(&mut *self.record.committed.lock(), row.map(|row| row.record));
         if record.is_none() {

@@ -1,19 +1,19 @@
 //! Holds a file until an administrator has released its content.
 //!
-//! Every step and every write follows `Destinations::outputs`, which begins with [`Attempt::check_release`]. So the
+//! Every step and every write follows `Destinations::outputs`, which begins with [`Attempt::check_holds`]. So the
 //! rule holds for new files, retries and resends alike. A release is part of the record, and ends with it.
-
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_delivery::{Content, Fault, FaultKind, Fenced, Hold, Outcome, Record, Records};
 use argosy_events::{Event, TransferredFile};
 use argosy_model::hold::HoldReason;
 use argosy_util::error::Message;
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::Attempt;
 use crate::endpoint::Handle;
+use crate::engine::config::Route;
 use crate::engine::ledger::Release;
 use crate::engine::queue::{Dependency, Work};
 use crate::engine::release::ReleaseOrder;
@@ -23,19 +23,64 @@ use crate::engine::release::ReleaseOrder;
 pub(super) struct ReleaseCheck {
     /// The hash of the content that the source has now.
     sha256: OnceCell<String>,
-    has_failed: AtomicBool,
+    /// The release for which the attempt has stopped.
+    awaited: Mutex<Option<Release>>,
 }
 
 impl Attempt<'_> {
-    /// Returns why the file needs a release, if it does.
+    /// Returns why the file needs a release, if that follows from its size and its transfer.
     pub(super) fn hold_reason(&self) -> Option<HoldReason> {
         let is_upload = self.is_file() && self.resend().is_none() && !self.source.endpoint().is_remote();
         self.config.spec.hold_reason(self.file.version.size, is_upload)
     }
 
-    /// Fails unless the content may go to the destination `key`. After that, reading any other content fails.
-    pub(super) async fn check_release(&self, key: &str, content: Content<'_>) -> Result<(), Fault> {
-        if self.hold_reason().is_none() || self.has_only_markers() {
+    /// Returns whether the file was held because something is wrong with it.
+    pub(super) fn is_doubtful(&self) -> bool {
+        let release = self.record.release();
+        release.is_some_and(|release| release.reason != HoldReason::Release)
+    }
+
+    /// Fails unless the content may go to `route`. The reason that an operator most needs to know comes first.
+    pub(super) async fn check_holds(&self, route: &Route, content: Content<'_>) -> Result<(), Fault> {
+        if self.hold_reason() == Some(HoldReason::Cancelled) {
+            self.check_release(&route.key, content).await?;
+        }
+        self.check_repeat(route, content).await?;
+        self.check_release(&route.key, content).await
+    }
+
+    /// Returns the SHA-256 of the source. After that, reading any other content fails.
+    pub(super) async fn pin_source(&self, content: Content<'_>) -> Result<&String, Fault> {
+        // A version does not prove the content, because a writer can keep the size and restore the time.
+        let read = || async move {
+            let hash = self.hash(&self.source.content(content)?).await?;
+            Ok::<_, Fault>(hash.finish())
+        };
+        let sha256 = self.release_check.sha256.get_or_try_init(read).await?;
+        self.source.pin_content(sha256.clone());
+        Ok(sha256)
+    }
+
+    /// Returns the fault that ends the attempt, after which the content with `sha256` is held.
+    pub(super) fn await_release(&self, sha256: &str, reason: HoldReason, original: Option<String>) -> Fault {
+        self.release_check.awaited.lock().get_or_insert_with(|| Release {
+            sha256: sha256.to_owned(),
+            held_at: self.run.node.clock.now(),
+            is_granted: false,
+            reason,
+            original,
+        });
+
+        // An outage costs no attempt, and outranks every other result.
+        Fault::new(FaultKind::Outage, "the file waits to be released")
+    }
+
+    /// Fails unless the content has the release that [`hold_reason`](Self::hold_reason) asks for.
+    async fn check_release(&self, key: &str, content: Content<'_>) -> Result<(), Fault> {
+        let Some(reason) = self.hold_reason() else {
+            return Ok(());
+        };
+        if self.has_only_markers() {
             return Ok(());
         }
         if self.is_batch() {
@@ -52,42 +97,30 @@ impl Attempt<'_> {
             self.check_available(&Dependency::Destination(key.to_owned()))?;
         }
 
-        // A version does not prove the content, because a writer can keep the size and restore the time.
-        let read = || async move {
-            let hash = self.hash(&self.source.content(content)?).await?;
-            Ok::<_, Fault>(hash.finish())
-        };
-        let sha256 = self.release_check.sha256.get_or_try_init(read).await?;
-        self.source.pin_content(sha256.clone());
-
+        let sha256 = self.pin_source(content).await?;
         if granted.is_some_and(|release| release.sha256 == *sha256) {
             return Ok(());
         }
-
-        // An outage costs no attempt, and outranks every other result.
-        self.release_check.has_failed.store(true, Ordering::Relaxed);
-        Err(Fault::new(FaultKind::Outage, "the file waits to be released"))
+        Err(self.await_release(sha256, reason, None))
     }
 
-    /// Holds the file if [`Self::check_release`] has stopped the attempt, and returns the outcome that applies.
+    /// Holds the file if it has stopped the attempt for lack of a release, and returns the outcome that applies.
     pub(super) async fn hold_if_unreleased(&self, outcome: Outcome) -> Result<Outcome, Fenced> {
-        if self.release_check.has_failed.load(Ordering::Relaxed)
-            && let Some(sha256) = self.release_check.sha256.get()
+        let awaited = self.release_check.awaited.lock().take();
+        if let Some(release) = awaited
             && let Some(mut record) = self.record.committed()
-            && let Some(hold) = self.hold_reason()
         {
-            self.record.set_release(Release {
-                sha256: sha256.clone(),
-                held_at: self.run.node.clock.now(),
-                is_granted: false,
-                reason: hold,
-            });
+            let hold = release.reason;
+            let original = release.original.clone();
+            self.record.set_release(release);
             record.hold = Some(Hold::Unreleased);
-            record.error = hold.doubt().map(str::to_owned);
+            record.error = hold.doubt(original.as_deref());
             self.save(Some(&record)).await?;
+            self.set_replaceable(hold == HoldReason::Repeat && !record.has_progress())
+                .await;
 
             let file = self.describe(None);
-            (self.run.node.record)(Event::TransferHeld { file, hold });
+            (self.run.node.record)(Event::TransferHeld { file, hold, original });
 
             // The option may have been turned off during the attempt.
             if !self.run.requires_release() {
@@ -101,9 +134,17 @@ impl Attempt<'_> {
 
     /// Commits that the file is no longer held. Its next attempt checks the release.
     pub(super) async fn end_hold(&self, mut record: Record<Handle>) -> Result<(), Fenced> {
+        self.set_replaceable(false).await;
         record.release();
         record.error = None;
         self.save(Some(&record)).await
+    }
+
+    /// Says whether the sender of the file can replace it.
+    pub(super) async fn set_replaceable(&self, is_replaceable: bool) {
+        let endpoint = self.source.endpoint();
+        let marked = endpoint.set_held(self.source.path(), self.file.version, is_replaceable);
+        marked.boxed().await;
     }
 
     /// Releases the file, and returns whether it was still held as `order` has found it.

@@ -10,6 +10,7 @@
 //!
 //! A destination also counts as having the file by its rules `in_doubt: assume-delivered` and `overwrite: skip`. The latter
 //! requires the same content if no copy would remain. With `mode: retention` there is no destination to wait for.
+//! A doubtful file that an operator skips is [archived](Attempt::discard_source) too.
 //! Markers are deleted in `select::marker`, and the copies of downloads in `endpoint::copies`.
 
 use std::io;
@@ -17,17 +18,19 @@ use std::time::Duration;
 
 use argosy_delivery::{Content, Fault, FaultKind, Hold, Record, SetAside, Source, Stage};
 use argosy_model::catalog::AfterDelivery;
+use argosy_model::catalog::archive::ArchiveReason;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::identity::Evidence;
 use argosy_storage::names::UNDELIVERED_FOLDER;
+use argosy_vfs::VfsError;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use super::{Attempt, Subject, step_fault};
 use crate::copy;
 use crate::endpoint::identity::Expected;
-use crate::endpoint::{CopyPlace, Disposal, Handle, SharedPlace, copy_name, encode_version};
+use crate::endpoint::{CopyPlace, Disposal, Handle, SharedPlace, copy_name, encode_version, fault};
 use crate::engine::TransferRun;
 use crate::engine::config::Config;
 use crate::engine::ledger::{CopyAddress, FileDetails};
@@ -140,7 +143,7 @@ impl Attempt<'_> {
         let now = self.run.node.clock.now();
         match self
             .config
-            .archive_place(&view, &self.file, self.tracking.as_ref(), now)?
+            .archive_place(&view, &self.file, self.tracking.as_ref(), ArchiveReason::Delivered, now)?
         {
             Some((archive, path)) if archive.storage().spec.archive => {
                 self.slot.take().await?;
@@ -150,6 +153,49 @@ impl Attempt<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Fails while another program has the file open for writing.
+    pub(super) async fn check_unused(&self) -> Result<(), Fault> {
+        let endpoint = self.source.endpoint();
+        if !self.is_foreign() || self.record.committed().is_some_and(|record| record.has_progress()) {
+            return Ok(());
+        }
+
+        if endpoint.has_writer(self.source.path()).await {
+            return Err(fault(endpoint, VfsError::InUse).await);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the file is on one of our file systems, where another program may have put it.
+    pub(super) fn is_foreign(&self) -> bool {
+        let endpoint = self.source.endpoint();
+        self.is_file() && !self.record.is_announced() && !endpoint.is_remote() && endpoint.capabilities().file_ids
+    }
+
+    /// Moves a file that nobody wants delivered to the archive, so that its name is free again. Returns whether it has.
+    pub(super) async fn discard_source(&self) -> Result<bool, Fault> {
+        let is_emptied = matches!(self.disposal, Ok(Disposal::Delete | Disposal::Archive(..)));
+        if !is_emptied || !self.is_unchanged().await? {
+            return Ok(false);
+        }
+
+        let view = (self.run.node.views)();
+        let now = self.run.node.clock.now();
+        let tracking = self.tracking.as_ref();
+        let place = self
+            .config
+            .archive_place(&view, &self.file, tracking, ArchiveReason::Refused, now)?;
+        let Some((archive, path)) = place else {
+            return Ok(false);
+        };
+
+        let version = encode_version(self.file.version);
+        self.source
+            .dispose_as(&Disposal::Archive(archive, path), None, &version)
+            .await?;
+        Ok(true)
     }
 
     /// Returns the version of the batch. It lasts while the batch is open and can still be delivered.

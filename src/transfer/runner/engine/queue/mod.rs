@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use argosy_api::transfers::{ActiveFile, FileAction, FileState, MAX_ACTIVE_FILES, TransferReport};
 use argosy_delivery::{Fault, Record};
-use argosy_model::catalog::{StoragePath, TransferRetry};
+use argosy_model::catalog::TransferRetry;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::backoff;
@@ -41,8 +41,8 @@ pub(super) const MAX_QUEUED: usize = 10_000;
 pub(super) enum Work {
     /// Finish the record if there is one, and deliver this version.
     Deliver(SourceFile),
-    /// Hold this file as failed, because it is the transfer's own output at this place.
-    Refuse(Box<(SourceFile, StoragePath)>),
+    /// Hold this file as failed, for this reason.
+    Refuse(Box<(SourceFile, String)>),
     /// Deliver the archive or the markers of a batch.
     Batch(Arc<Batch>),
     /// Continue with a file from this record, because its batch has been delivered as an archive, or skipped.

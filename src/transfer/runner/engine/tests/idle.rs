@@ -44,7 +44,12 @@ fn idle_transfer_is_woken_only_by_what_concerns_it() {
     commit(&fixture, Kind::Transfer, "idle", &route("/acme/in"));
 
     let intercept: Intercept = Box::new(|_| Commit::Succeeds);
-    let store = MapStore(Rows::default(), intercept.into());
+    let store = MapStore(
+        Rows::default(),
+        intercept.into(),
+        fixture.view.clone(),
+        fixture.node.clock.clone(),
+    );
     let (idle, work) = TransferRun::new(fixture.node.clone(), name("idle"), 1, Box::new(store));
     let (work, polls) = count_polls(work);
     frozen.spawn(work);

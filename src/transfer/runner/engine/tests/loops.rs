@@ -51,7 +51,8 @@ async fn direct_upload_to_the_source_server_is_not_taken_again() {
 #[tokio::test]
 async fn file_that_only_looks_like_an_output_is_delivered() {
     let destination = json!({"storage": "other", "path": "/in", "overwrite": "rename"});
-    let mut fixture = Fixture::new(json!({"trigger": {"manual": true}, "destinations": [destination]}));
+    let fields = json!({"trigger": {"manual": true}, "destinations": [destination], "repeats": {"window": "0s"}});
+    let mut fixture = Fixture::new(fields);
     fs::create_dir(fixture.path("other")).unwrap();
     let (run, _work) = fixture.start();
     for _ in 0..2 {

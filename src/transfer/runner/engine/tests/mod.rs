@@ -8,8 +8,10 @@ mod partner;
 mod pauses;
 mod quiet;
 mod releases;
+mod repeats;
 mod server;
 mod troubles;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -49,7 +51,7 @@ type Rows = Arc<Mutex<BTreeMap<String, String>>>;
 type Changes = Vec<(String, Option<String>)>;
 type Intercept = Box<dyn FnMut(&Changes) -> Commit + Send>;
 
-struct MapStore(Rows, Mutex<Intercept>);
+struct MapStore(Rows, Mutex<Intercept>, Arc<Mutex<Arc<View>>>, Clock);
 
 #[async_trait]
 impl StateStore for MapStore {
@@ -64,9 +66,14 @@ impl StateStore for MapStore {
             .collect())
     }
 
-    async fn store(&self, changes: Changes) -> Result<(), StateError> {
+    async fn store(&self, changes: Changes, delivered: Vec<DeliveredChange>) -> Result<(), StateError> {
         let commit = (*self.1.lock())(&changes);
         if commit != Commit::Fails {
+            for change in delivered {
+                let mut view = self.2.lock();
+                let files = &mut Arc::make_mut(&mut view).operational.delivered;
+                files.apply(&change, self.3.now(), &mut Vec::new());
+            }
             for (key, value) in changes {
                 match value {
                     Some(value) => self.0.lock().insert(key, value),
@@ -313,7 +320,12 @@ impl Fixture {
         self.token += 1;
         // The commit of the secret is not one of those that tests count.
         self.rows.lock().insert(SECRET_KEY.to_owned(), "1".to_owned());
-        let store = Box::new(MapStore(self.rows.clone(), intercept.into()));
+        let store = Box::new(MapStore(
+            self.rows.clone(),
+            intercept.into(),
+            self.view.clone(),
+            self.node.clock.clone(),
+        ));
         let (run, work) = TransferRun::new(self.node.clone(), name("t"), self.token, store);
         (run, tokio::spawn(work))
     }

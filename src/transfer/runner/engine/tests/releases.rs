@@ -12,7 +12,12 @@ fn holding() -> Fixture {
 }
 
 /// Releases `paths`, or all files, as `administrator`. The account `alice` uploads every file.
-async fn release(run: &TransferRun, administrator: &str, paths: &[&str], shown: &[&str]) -> Result<u64, TransferError> {
+pub(super) async fn release(
+    run: &TransferRun,
+    administrator: &str,
+    paths: &[&str],
+    shown: &[&str],
+) -> Result<u64, TransferError> {
     let request = ReleaseRequest {
         paths: paths.iter().copied().map(path).collect(),
         sha256: shown.iter().map(|content| sha256(content)).collect(),

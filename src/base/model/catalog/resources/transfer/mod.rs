@@ -79,6 +79,10 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(extend("x-label" = "Hold each file for release"))]
     pub require_release: bool,
+    /// Which files are held because they have the content of one that was delivered.
+    #[serde(default)]
+    #[schemars(title = "Repeats", extend("x-flag-prefix" = "repeats", "x-since" = 2))]
+    pub repeats: TransferRepeats,
     /// What is done to each file before it is delivered, in this order.
     #[serde(default)]
     #[schemars(length(max = 16))]
@@ -171,6 +175,20 @@ pub struct TransferArchive {
     pub path: VirtualPath,
 }
 
+/// Which files a transfer holds as repeats. An empty file is never one.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct TransferRepeats {
+    /// Hold a file that arrives within this time of the last one of its name, and has the same content. With 0, none is held.
+    // Half a day separates a retry from a daily file that has not changed.
+    #[default(TimeSpan::secs(12 * 3600))]
+    #[schemars(extend("x-max" = "400d", "x-label" = "Hold a repeat within"))]
+    pub window: TimeSpan,
+    /// Hold a file with the content of any file within `window`, whatever their names.
+    #[schemars(extend("x-label" = "Also under another name"))]
+    pub any_name: bool,
+}
+
 /// The retries of a file. An outage of a storage uses up no attempts.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -220,6 +238,7 @@ impl Transfer {
             holidays: None,
             batch: TransferBatch::default(),
             require_release: false,
+            repeats: TransferRepeats::default(),
             steps: Vec::new(),
             destinations,
             after: AfterDelivery::default(),
@@ -359,6 +378,23 @@ impl Transfer {
         })
     }
 
+    /// Returns whether this transfer and `other` certainly take the same files, and one of them removes those.
+    pub fn races(&self, other: &Self) -> bool {
+        let delivers = |transfer: &Self| transfer.mode == TransferMode::Deliver && !transfer.paused;
+        let takes_all = |transfer: &Self| {
+            let mut destinations = transfer.destinations.iter();
+            transfer.source.takes_every_file() && destinations.any(|to| to.include.is_empty() && to.exclude.is_empty())
+        };
+        let removes_all = |transfer: &Self| {
+            transfer.after != AfterDelivery::Keep && transfer.trigger.is_continuous() && takes_all(transfer)
+        };
+
+        delivers(self)
+            && delivers(other)
+            && self.input().folder == other.input().folder
+            && (removes_all(self) || removes_all(other))
+    }
+
     fn as_destination(&self, folder: &TransferArchive) -> TransferDestination {
         let storage = folder.storage.as_ref().unwrap_or(&self.source.storage);
         TransferDestination {
@@ -386,6 +422,11 @@ impl Transfer {
         }
     }
 
+    /// Returns whether a file is held if it repeats another.
+    pub fn holds_repeats(&self) -> bool {
+        !self.repeats.window.0.is_zero() && self.obstacle_to_holds().is_none()
+    }
+
     /// Returns why this transfer cannot hold a file, as it applies to `require_release`.
     fn obstacle_to_holds(&self) -> Option<&'static str> {
         if self.mode == TransferMode::Retention {
@@ -404,6 +445,7 @@ impl Transfer {
     fn validate_release(&self) -> Result<(), FieldError> {
         match self.obstacle_to_holds() {
             Some(reason) if self.require_release => Err(FieldError::new("require_release", reason)),
+            Some(reason) if self.repeats.any_name => Err(FieldError::new("repeats.any_name", reason)),
             _ => Ok(()),
         }
     }
@@ -412,6 +454,12 @@ impl Transfer {
         let has_interval = self.trigger.interval != TransferTrigger::default().interval;
 
         refuse_unused(&[
+            UnusedFields {
+                applies: self.repeats.window.0.is_zero(),
+                condition: "with a `repeats.window` of 0",
+                hint: "remove one of them",
+                fields: &[("repeats.any_name", self.repeats.any_name)],
+            },
             UnusedFields {
                 applies: self.trigger.cron.is_none(),
                 condition: "without `trigger.cron`, so files would also be delivered on holidays",

@@ -134,6 +134,12 @@ impl TransferSource {
         crate::catalog::folders::fixed_path(&self.path)
     }
 
+    /// Returns whether no condition leaves a file in the folder for another transfer.
+    pub(super) fn takes_every_file(&self) -> bool {
+        let has_patterns = !self.include.is_empty() || !self.exclude.is_empty() || self.regex.is_some();
+        !has_patterns && self.min_age.is_none() && self.min_size.is_none() && self.marker.is_none()
+    }
+
     /// Returns `false` if the fixed starts or ends of the globs rule out that a name is selected by both.
     pub(super) fn may_select_same_name(&self, other: &Self) -> bool {
         let affixes = |pattern: &Pattern| {

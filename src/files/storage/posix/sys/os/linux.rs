@@ -1,10 +1,14 @@
 //! The versions for Linux.
 
+use std::collections::HashSet;
+use std::fs::{self, DirEntry};
 use std::io::IoSliceMut;
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::fs::{Advice, AtFlags, CWD, FsWord, Mode, OFlags, ResolveFlags, StatxFlags, StatxTimestamp, Timespec};
 use rustix::io::{Errno, ReadWriteFlags, Result};
 
@@ -138,6 +142,40 @@ pub(crate) fn get_xattr_at(folder: &OwnedFd, name: &[u8], attribute: &str, value
     let mut path = format!("/proc/self/fd/{}/", folder.as_raw_fd()).into_bytes();
     path.extend_from_slice(name);
     rustix::fs::lgetxattr(path, attribute, value)
+}
+
+/// Returns whether another process has `file` open for writing. Only root sees those of other users.
+pub(crate) fn has_writer(file: &OwnedFd) -> bool {
+    /// How long a file that a search has not found counts as closed, so that a burst of files needs one search.
+    const MAX_AGE: Duration = Duration::from_millis(250);
+    static LAST_SEARCH: Mutex<Option<(Instant, HashSet<PathBuf>)>> = Mutex::new(None);
+
+    let Ok(path) = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())) else {
+        return false;
+    };
+    let mut last = LAST_SEARCH.lock();
+    let is_closed = |(time, paths): &(Instant, HashSet<PathBuf>)| time.elapsed() < MAX_AGE && !paths.contains(&path);
+    if last.as_ref().is_some_and(is_closed) {
+        return false;
+    }
+
+    let (_, paths) = last.insert((Instant::now(), written_paths()));
+    paths.contains(&path)
+}
+
+/// Returns what the other processes have open for writing. It reads only links, which no file server can delay.
+fn written_paths() -> HashSet<PathBuf> {
+    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
+    let is_other = |process: &DirEntry| {
+        let id = process.file_name().to_string_lossy().parse::<u32>();
+        id.is_ok_and(|id| id != std::process::id())
+    };
+    let is_writable = |link: &DirEntry| link.metadata().is_ok_and(|link| !link.permissions().readonly());
+
+    let processes = entries("/proc".into()).filter(is_other);
+    let links = processes.flat_map(|process| entries(process.path().join("fd")));
+    let written = links.filter(is_writable);
+    written.filter_map(|link| fs::read_link(link.path()).ok()).collect()
 }
 
 /// Reads what is in the page cache, and fails instead of waiting for the disk.

@@ -179,3 +179,7 @@ pub(crate) fn fsync(fd: BorrowedFd<'_>) -> Result<()> {
     file.sync_all()
         .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
 }
+
+pub(crate) fn has_writer(_file: &OwnedFd) -> bool {
+    false
+}

@@ -1,0 +1,133 @@
+//! Keeps a file from being served or removed while another program is still writing it.
+//!
+//! An upload appears when it is complete, but a program on the file system writes under the final name.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_events::Event;
+use argosy_model::catalog::StoragePath;
+use argosy_model::path::VirtualPath;
+use argosy_storage::{Attributes, File, FileVersion, MountedPath, Policy};
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+
+use crate::context::OpContext;
+use crate::events::tracking::stored_at;
+use crate::{Endpoint, VfsError};
+
+/// How long the file of another program must be unchanged before a client gets it.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+/// The waits before each look at a file that has been archived. A program that stalls for longer is not noticed.
+const GROWTH_CHECKS: [Duration; 6] = [
+    Duration::from_secs(2),
+    Duration::from_secs(8),
+    Duration::from_secs(20),
+    Duration::from_secs(60),
+    Duration::from_secs(510),
+    Duration::from_secs(3000),
+];
+/// Limits the files that clients have removed, and that this node watches.
+static WATCHES: Semaphore = Semaphore::const_new(10_000);
+
+impl Endpoint {
+    /// Returns whether another program is known to have the file at `path` open for writing.
+    pub async fn has_writer(&self, path: &VirtualPath) -> bool {
+        let Ok((backend, request)) = self.caller().stored_request(path) else {
+            return false;
+        };
+        match backend.open_for_reading(&request).await {
+            Ok(file) => file.has_writer().await,
+            Err(_) => false,
+        }
+    }
+
+    /// Watches an archived file of `size` bytes for an hour. If it grows, returns its attributes once it has stopped.
+    pub async fn await_growth(&self, path: &VirtualPath, size: u64) -> Option<Attributes> {
+        let mut waits = GROWTH_CHECKS.into_iter();
+        let mut known_size = size;
+
+        loop {
+            let wait = if known_size > size { QUIET_TIME } else { waits.next()? };
+            sleep(wait).await;
+
+            let file = self.caller().attributes(path).await.ok()?;
+            if file.size > size && file.size == known_size && !self.has_writer(path).await {
+                return Some(file);
+            }
+            known_size = file.size;
+        }
+    }
+}
+
+impl OpContext {
+    /// Returns where the file at `mounted` is, if another program may have put it into the folder of a partner.
+    fn foreign_place(&self, mounted: &MountedPath) -> Option<StoragePath> {
+        let storage = &mounted.storage.spec;
+        let is_file_system = !storage.is_remote() && storage.capabilities().file_ids;
+        if !is_file_system || self.tracking.is_some() || self.inner.hooks.tracker.is_none() {
+            return None;
+        }
+
+        let place = stored_at(&mounted.clone().into())?;
+        (self.inner.view)().partner_at(&place).map(|_| place)
+    }
+
+    /// Fails with `InUse` if another program is writing `file`, which this context is about. May wait to find out.
+    pub(crate) async fn check_finished(&self, file: &dyn File) -> Result<(), VfsError> {
+        let opened = file.open_result();
+        let Some(before) = &opened.attributes else {
+            return Ok(());
+        };
+        if self.foreign_place(&opened.location.mounted).is_none() {
+            return Ok(());
+        }
+        if file.has_writer().await {
+            return Err(VfsError::InUse);
+        }
+
+        let age = Duration::from_millis(self.inner.clock.now().0.abs_diff(before.modified.0));
+        let Some(rest) = QUIET_TIME.checked_sub(age) else {
+            return Ok(());
+        };
+        sleep(rest).await;
+
+        if FileVersion::of(&file.attributes().await?) != FileVersion::of(before) {
+            return Err(VfsError::InUse);
+        }
+        Ok(())
+    }
+
+    /// Like [`check_finished`](Self::check_finished), before the file at `mounted` is removed.
+    pub(crate) async fn check_removable(&self, mounted: &MountedPath) -> Result<(), VfsError> {
+        if self.foreign_place(mounted).is_none() {
+            return Ok(());
+        }
+        match self.open_unrestricted(mounted).await {
+            Ok(file) => self.check_finished(&*file).await,
+            // The removal has the right error.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Reports the file of `size` bytes that a partner has collected from `path` as unread, if its program turns out not
+    /// to have finished it. It is now at `archived`.
+    pub(crate) fn watch_collected(&self, path: &VirtualPath, archived: VirtualPath, size: u64) -> Option<()> {
+        let mounted = self.locate(path).ok()??;
+        self.foreign_place(&mounted)?;
+        let permit = WATCHES.try_acquire().ok()?;
+
+        let endpoint = self.inner.endpoint(crate::archive::JOB, &mounted.storage);
+        let mut event = self.describe_unread(path, archived.clone());
+        let inner = Arc::clone(&self.inner);
+        let account = self.session.object_id(&(inner.view)());
+        tokio::spawn(async move {
+            let _permit = permit;
+            if let Some(grown) = endpoint.await_growth(&archived, size).await {
+                event.details.size = Some(grown.size);
+                inner.journal.record_for(account, Event::FileOperation(event));
+            }
+        });
+        Some(())
+    }
+}
