@@ -15,6 +15,7 @@ import time
 ONE_WAY_SECONDS = 0.02
 # More than any login, and less than the first write of a file.
 START_BYTES = 12 * 1024
+CANCEL_BYTES = 1024 * 1024
 # An SFTP request to close a file and a TLS alert are shorter than this.
 SHORT_MESSAGE_BYTES = 256
 # How long a busy server gets to check a password and to read what was sent before the cut.
@@ -36,6 +37,8 @@ class Cut(enum.Enum):
     BEFORE_CLOSE = enum.auto()
     # The server completes the file, and its reply is lost.
     BEFORE_REPLY = enum.auto()
+    # Nothing is lost, but the user cancels the upload in the middle.
+    CANCEL = enum.auto()
 
 
 async def read_available(reader):
@@ -97,6 +100,7 @@ class Link:
         self.cut = cut
         self.file_size = file_size
         self.has_cut = False
+        self.cancel = None
         self.listeners = []
         self.directions = []
 
@@ -144,11 +148,14 @@ class Link:
             while not to_server.is_cut and (data := await read(reader)):
                 self.forward(data, sent, to_server)
                 sent += len(data)
+                if self.cut is Cut.CANCEL and not self.has_cut and sent >= CANCEL_BYTES:
+                    self.has_cut = True
+                    self.cancel()
         self.forward(b"", sent, to_server)
 
     def forward(self, data, sent, to_server):
         """Sends `data`, which follows `sent` bytes on its connection, or as much of it as comes before the cut."""
-        if self.cut is None or self.has_cut:
+        if self.cut in (None, Cut.CANCEL) or self.has_cut:
             to_server.send(data)
         elif self.cut is Cut.BEFORE_CLOSE:
             if sent >= self.file_size and len(data) < SHORT_MESSAGE_BYTES:

@@ -4,6 +4,9 @@ Each case has its own partner. An upload is cut at most once, and a client that 
 client must report success, and the destination must end up with exactly one file, which has the right name and bytes.
 The partner must be left without an alert, although `alert_delay` has its lowest value.
 
+Three cases are a person's mistakes. After `cancel`, no part of the file may be delivered, and an alert must report what is
+held. After `repeat`, the second file must be held with an alert. `wrong-resume` continues the upload of another file.
+
 Run it with the Python of target/test-venv, after `tests/run --part interop` has installed the clients.
 """
 
@@ -27,7 +30,7 @@ import textwrap
 import time
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
-CASES = ["download", "upload", "cut-start", "cut-middle", "cut-end"]
+CASES = ["download", "upload", "cut-start", "cut-middle", "cut-end", "cancel", "repeat", "wrong-resume"]
 
 
 def parse_arguments():
@@ -51,7 +54,7 @@ sys.path.append(str(REPOSITORY / "tests/bench"))
 import paramiko
 from cluster import SFTP_PORT, Argosy
 from link import Cut, Link
-from rows import MOVE_AFTER_SFTP, NAME, ROWS, JavaClients, Job, Row, openssh_upload
+from rows import CANCELLED_FILE_BYTES, MOVE_AFTER_SFTP, NAME, RESUMES, ROWS, JavaClients, Job, Row, openssh_upload
 from servers import ARGOSY, run
 from storages import Bucket, Folder
 
@@ -76,6 +79,7 @@ class Case:
     number: int
     # Why the case has failed, and what its client reported in each run.
     problem: str = None
+    is_held: bool = False
     runs: list = dataclasses.field(default_factory=list)
 
     @property
@@ -84,7 +88,7 @@ class Case:
 
     @property
     def content(self):
-        return random.Random(self.partner).randbytes(self.row.file_bytes)
+        return random.Random(self.partner).randbytes(CANCELLED_FILE_BYTES if self.kind == "cancel" else self.row.file_bytes)
 
     @property
     def ftp_port(self):
@@ -97,7 +101,7 @@ class Case:
     @property
     def cut(self):
         if self.kind != "cut-end":
-            return {"cut-start": Cut.START, "cut-middle": Cut.MIDDLE}.get(self.kind)
+            return {"cut-start": Cut.START, "cut-middle": Cut.MIDDLE, "cancel": Cut.CANCEL}.get(self.kind)
         return Cut.BEFORE_REPLY if self.row.closes_at_once else Cut.BEFORE_CLOSE
 
     def attempt(self, client, job):
@@ -119,7 +123,7 @@ def select_cases():
         for kind in OPTIONS.cases:
             if (kind == "download" and not row.download) or (row is MOVE_AFTER_SFTP and kind != "cut-end"):
                 continue
-            if kind not in row.faults:
+            if kind not in row.faults and (kind != "cancel" or row.can_cancel):
                 cases.append(Case(row, kind, len(cases)))
     return cases
 
@@ -222,7 +226,34 @@ class Site:
         with contextlib.closing(Link(self.link_address, OPTIONS.address, case.cut, case.row.file_bytes)) as link:
             job = Job(case.row.protocol, self.link_address, self.listen(case, link), case.partner, password, home / NAME,
                       self.certificate, self.host_key_fingerprint, self.tools, self.java)
-            case.problem = self.download(case, job) if case.kind == "download" else self.upload(case, job, link)
+            if case.kind == "download":
+                case.problem = self.download(case, job)
+            else:
+                mistakes = {"cancel": self.cancel, "repeat": self.repeat, "wrong-resume": self.resume_wrongly}
+                case.problem = mistakes.get(case.kind, self.upload)(case, job, link)
+
+    def cancel(self, case, job, link):
+        job.file.write_bytes(case.content)
+        link.cancel = job.cancel
+        case.attempt(case.row.upload, job)
+        job.file.unlink()
+        return None if link.has_cut else "the upload did not reach the cancellation"
+
+    def repeat(self, case, job, link):
+        deadline = time.monotonic() + DELIVERY_TIMEOUT_SECONDS
+        return self.upload(case, job, link) or self.check_destination(case, deadline) or self.upload(case, job, link)
+
+    def resume_wrongly(self, case, job, link):
+        with paramiko.Transport((OPTIONS.address, SFTP_PORT)) as transport:
+            transport.connect(username=job.user, password=job.password)
+            unclosed = transport.open_sftp_client().open("/inbox/" + NAME, "wb")
+            unclosed.write(random.Random("another file").randbytes(case.row.file_bytes // 2))
+            unclosed.flush()
+
+        job.file.write_bytes(case.content)
+        if case.attempt(RESUMES.get(case.row.client, case.row.upload), job):
+            return None
+        return self.upload(case, job, link)
 
     def download(self, case, job):
         """Returns the problem, if there is one."""
@@ -262,12 +293,23 @@ class Site:
         def state():
             return self.cli("transfer", "status", case.partner + "-in")["state"]
 
-        if not becomes_true(lambda: not inbox() and state() == "idle", deadline):
+        def is_held():
+            alerts = self.cli("alert", "list", "--partner", case.partner)["alerts"]
+            return any(alert["cause"] == "held" and alert["state"] == "open" for alert in alerts)
+
+        def is_settled():
+            # A cancelled rclone can leave its temporary file, which no transfer takes.
+            if all(case.kind == "cancel" and name.endswith(".partial") for name in inbox()):
+                return state() == "idle"
+            case.is_held = case.kind in ("cancel", "repeat") and is_held()
+            return case.is_held
+
+        if not becomes_true(is_settled, deadline):
             return "the transfer is %s, and the inbox has %s" % (state(), inbox())
 
         folder = "received/" + case.partner
         files = {name: self.storage.read("%s/%s" % (folder, name)) for name in self.storage.list(folder)}
-        if files == {NAME: case.content}:
+        if files == {NAME: case.content} or (case.kind == "cancel" and not files):
             return None
         descriptions = ["%s (%s)" % (name, "right bytes" if content == case.content else "%d wrong bytes" % len(content))
                         for name, content in files.items()]
@@ -312,14 +354,14 @@ def run_cases(storage, folder):
         for case in cases:
             if case.kind != "download" and not case.problem:
                 case.problem = site.check_destination(case, deadline)
-        site.check_alerts([case for case in cases if not case.problem])
+        site.check_alerts([case for case in cases if not case.problem and case.kind not in ("cancel", "repeat")])
     return cases
 
 
 def print_results(storage, cases):
     rows = {}
     for case in cases:
-        rows.setdefault(case.row.name, {})[case.kind] = "FAILED" if case.problem else "ok"
+        rows.setdefault(case.row.name, {})[case.kind] = "FAILED" if case.problem else "held" if case.is_held else "ok"
 
     line = "%-32s" + "%-12s" * len(CASES)
     print(line % ("On a " + storage, *CASES))

@@ -11,6 +11,7 @@ import dataclasses
 import http.client
 import os
 import pathlib
+import signal
 import socket
 import ssl
 import subprocess
@@ -30,6 +31,8 @@ FILE_BYTES = 9 * 32 * 1024 + 22_000
 # If lftp 4.9 has read all of its file when the connection is lost, it can resume, close the upload too early and hang.
 # No server can notice that, so half of its file must be more than the buffers hold.
 LFTP_FILE_BYTES = FILE_BYTES + 12 * 1024 * 1024
+# More than any client has on its way when it is cancelled.
+CANCELLED_FILE_BYTES = FILE_BYTES + 48 * 1024 * 1024
 HERE = pathlib.Path(__file__).resolve().parent
 # Only detects a hang. Some clients wait for half a minute before they reconnect.
 CLIENT_TIMEOUT_SECONDS = 150
@@ -54,6 +57,8 @@ class Job:
     host_key_fingerprint: str
     tools: pathlib.Path
     java: "JavaClients"
+    cancelled: threading.Event = dataclasses.field(default_factory=threading.Event)
+    process: subprocess.Popen = None
 
     def url(self, path):
         scheme = {"ftps": "ftp", "webdav": "https"}.get(self.protocol, self.protocol)
@@ -67,12 +72,28 @@ class Job:
         """Runs a program without the caller's settings and returns its output."""
         home = self.file.parent
         environment = {"HOME": str(home), "PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", "SSHPASS": self.password}
-        result = subprocess.run([str(word) for word in command], input=input, cwd=home, env=environment, text=True,
-                                errors="replace", stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                                timeout=CLIENT_TIMEOUT_SECONDS)
-        if result.returncode != 0:
-            raise ClientFailed("exit status %d\n%s" % (result.returncode, result.stdout))
-        return result.stdout
+        # A test run in the background ignores SIGINT, and a program would inherit that.
+        self.process = subprocess.Popen(["env", "--default-signal", *map(str, command)], cwd=home, env=environment, text=True,
+                                        errors="replace", stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                        stderr=subprocess.STDOUT, start_new_session=True)
+        try:
+            output, _ = self.process.communicate(input, timeout=CLIENT_TIMEOUT_SECONDS)
+        finally:
+            self.process.kill()
+        if self.process.returncode != 0:
+            raise ClientFailed("exit status %d\n%s" % (self.process.returncode, output))
+        return output
+
+    def cancel(self):
+        """Presses Ctrl-C."""
+        self.cancelled.set()
+        if self.process:
+            os.killpg(self.process.pid, signal.SIGINT)
+
+    def check_cancelled(self, *_):
+        """Raises an exception within a library, as Ctrl-C does."""
+        if self.cancelled.is_set():
+            raise ClientFailed("cancelled")
 
 
 @dataclasses.dataclass
@@ -86,6 +107,8 @@ class Row:
     file_bytes: int = FILE_BYTES
     # The cases in which the client itself is at fault, as the book describes. They are not run.
     faults: tuple = ()
+    # Whether the test can cancel it. An imitation has no way of its own to do so.
+    can_cancel: bool = True
 
     @property
     def name(self):
@@ -333,9 +356,9 @@ def curl_download(job):
     curl(job, "-O", job.url(OUTBOX_FILE))
 
 
-def each(client, protocols, upload, download=None):
+def each(client, protocols, upload, download=None, can_cancel=True):
     # HTTP and SCP announce the size, and the last byte completes the file.
-    return [Row(client, protocol, upload, download, closes_at_once=protocol in ("webdav", "scp"))
+    return [Row(client, protocol, upload, download, closes_at_once=protocol in ("webdav", "scp"), can_cancel=can_cancel)
             for protocol in protocols.split()]
 
 
@@ -343,7 +366,12 @@ def java(client, protocols, downloads=True):
     def download(job):
         job.java.run(job, client, "download")
 
-    return each(client, protocols, lambda job: job.java.run(job, client, "upload"), download if downloads else None)
+    return each(client, protocols, lambda job: job.java.run(job, client, "upload"), download if downloads else None,
+                can_cancel=False)
+
+
+def imitation(client, protocol, upload):
+    return Row(client, protocol, upload, closes_at_once=protocol == "webdav", can_cancel=False)
 
 
 ROWS = [
@@ -359,8 +387,8 @@ ROWS = [
     Row("lftp", "sftp", lftp_upload, lftp_download, closes_at_once=True, file_bytes=LFTP_FILE_BYTES),
     Row("lftp", "ftp", lftp_upload, lftp_download, file_bytes=LFTP_FILE_BYTES),
     Row("lftp", "ftps", lftp_upload, lftp_download, file_bytes=LFTP_FILE_BYTES),
-    *each("ncftp", "ftp", lambda job: ncftp(job, "ncftpput", "/inbox", NAME),
-          lambda job: ncftp(job, "ncftpget", ".", OUTBOX_FILE)),
+    Row("ncftp", "ftp", lambda job: ncftp(job, "ncftpput", "/inbox", NAME),
+        lambda job: ncftp(job, "ncftpget", ".", OUTBOX_FILE), faults=("cancel",)),
     *each("rclone", "sftp ftp ftps webdav", lambda job: rclone(job, "copy", NAME, "argosy:/inbox"),
           lambda job: rclone(job, "copy", "argosy:/outbox", ".")),
 
@@ -369,20 +397,30 @@ ROWS = [
     *java("camel-temp-prefix", "sftp ftps", downloads=False),
     *java("sshj", "sftp"),
     *java("jsch", "sftp"),
-    Row("paramiko", "sftp", paramiko_upload, paramiko_download, closes_at_once=True),
-    *each("asyncssh", "sftp", lambda job: with_asyncssh(job, lambda sftp: sftp.put(job.file, INBOX_FILE)),
+    Row("paramiko", "sftp", paramiko_upload, paramiko_download, closes_at_once=True, faults=("cancel",)),
+    *each("asyncssh", "sftp", lambda job: with_asyncssh(job, lambda sftp: sftp.put(job.file, INBOX_FILE,
+                                                                                    progress_handler=job.check_cancelled)),
           lambda job: with_asyncssh(job, lambda sftp: sftp.get(OUTBOX_FILE, job.file))),
     Row("phpseclib", "sftp", lambda job: library_script(job, "php", "phpseclib.php", "upload"),
         lambda job: library_script(job, "php", "phpseclib.php", "download"), closes_at_once=True),
     *each("ruby", "sftp", lambda job: library_script(job, "ruby", "net_sftp.rb", "upload"),
           lambda job: library_script(job, "ruby", "net_sftp.rb", "download")),
 
-    *each("data-factory", "sftp", lambda job: upload_and_rename(job, "%s.%s" % (INBOX_FILE, uuid.uuid4()))),
-    *each("nifi", "sftp", lambda job: upload_and_rename(job, "/inbox/." + NAME)),
-    *each("late-rename", "sftp", lambda job: upload_and_rename(job, TEMPORARY_FILE, pause_seconds=9)),
-    *each("second-connection", "sftp", rename_in_second_connection),
-    *each("windows-drive", "webdav", lambda job: WindowsDrive(job).upload()),
+    imitation("data-factory", "sftp", lambda job: upload_and_rename(job, "%s.%s" % (INBOX_FILE, uuid.uuid4()))),
+    imitation("nifi", "sftp", lambda job: upload_and_rename(job, "/inbox/." + NAME)),
+    imitation("late-rename", "sftp", lambda job: upload_and_rename(job, TEMPORARY_FILE, pause_seconds=9)),
+    imitation("second-connection", "sftp", rename_in_second_connection),
+    imitation("windows-drive", "webdav", lambda job: WindowsDrive(job).upload()),
 ]
+
+# How the clients continue an upload, unless they do so by themselves or never.
+RESUMES = {
+    "openssh": lambda job: openssh_sftp(job, "reput %s %s" % (NAME, INBOX_FILE)),
+    "psftp": lambda job: psftp(job, "reput %s %s" % (NAME, INBOX_FILE)),
+    "curl": lambda job: curl(job, "-C", "-", "-T", NAME, job.url(INBOX_FILE)),
+    "lftp": lambda job: lftp(job, "put -c -O /inbox " + NAME),
+    "ncftp": lambda job: job.run("ncftpput", "-z", "-u", job.user, "-p", job.password, "-P", job.port, job.host, "/inbox", NAME),
+}
 
 # Its only case follows an upload over SFTP that is cut before the close.
 MOVE_AFTER_SFTP = Row("rclone-move-after-sftp", "webdav", rclone_move)
