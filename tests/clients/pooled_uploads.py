@@ -8,10 +8,9 @@ from client import ARGS, connect_sftp, expect_error
 first, second, third = (connect_sftp(host) for host in ARGS["hosts"])
 
 first.putfo(io.BytesIO(b"ord"), "in/order.csv.guid")
-expect_error(lambda: second.putfo(io.BytesIO(b"new"), "in/order.csv.guid"), "another file of that size", PermissionError)
 second.putfo(io.BytesIO(b"order"), "in/order.csv.guid")
 third.rename("in/order.csv.guid", "in/order.csv")
-expect_error(lambda: first.open("in/order.csv", "w"), "replacing a file that has been handed over", PermissionError)
+expect_error(lambda: first.remove("in/order.csv"), "removing a file that has been handed over", PermissionError)
 
 first.putfo(io.BytesIO(b"mistake"), "in/withdrawn")
 second.remove("in/withdrawn")

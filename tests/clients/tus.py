@@ -27,14 +27,14 @@ class InterruptedBody(io.BytesIO):
 
 
 def interrupt_second_chunk(send):
-    """Returns a replacement for `send`, the method by which a session sends a PATCH."""
+    """Returns a replacement for `send`, the method by which a session sends a request."""
 
-    def patch(session, url, data, headers, **options):
-        if headers["upload-offset"] == str(CHUNK_SIZE):
+    def request(session, method, url, data=None, **options):
+        if options["headers"].get("upload-offset") == str(CHUNK_SIZE):
             data = InterruptedBody(data if isinstance(data, bytes) else data.read())
-        return send(session, url, data=data, headers=headers, **options)
+        return send(session, method, url, data=data, **options)
 
-    return patch
+    return request
 
 
 def resume(client, url):
@@ -55,7 +55,7 @@ first, second = [TusClient(url, headers={"Authorization": "Basic " + credentials
 with open(ARGS["file"], "rb") as file:
     source = io.BytesIO(file.read())
 interrupted = first.uploader(file_stream=source, chunk_size=CHUNK_SIZE, metadata={"path": ARGS["path"]})
-with mock.patch.object(Session, "patch", interrupt_second_chunk(Session.patch)):
+with mock.patch.object(Session, "request", interrupt_second_chunk(Session.request)):
     expect_error(interrupted.upload, "an interrupted request", TusUploadFailed)
 check_equal(interrupted.offset, CHUNK_SIZE, "offset acknowledged before the interruption")
 resumed = resume(second, "%s/%s" % (second.url, interrupted.url.rsplit("/", 1)[1]))

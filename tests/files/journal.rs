@@ -4,9 +4,9 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::uploads::Tmpfs;
 use crate::admin::events::{await_event, read_journal};
 use crate::support::client::python_path;
+use crate::support::tmpfs::Tmpfs;
 use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, process, repository_root};
 
 /// Runs the program from the documentation on the journal in `folder`.

@@ -1,12 +1,11 @@
 //! Tests uploads from the client's side: atomic publishing, resuming, and running out of space.
 
-use std::process::Command;
-
 use serde_json::json;
 
 use crate::admin::events::read_journal;
 use crate::ftp::curl;
 use crate::support::account::random_bytes;
+use crate::support::tmpfs::Tmpfs;
 use crate::support::{Account, Cluster, Login, Service, concurrent_guard, eventually, limits, process, shared_cluster};
 
 fn names(folder: &std::path::Path) -> Vec<String> {
@@ -208,29 +207,6 @@ fn resume_does_not_append_new_data_to_old_file() {
         std::fs::read(&target).unwrap() == [&new[..], b"more"].concat(),
         "resuming with a longer file produced the wrong content"
     );
-}
-
-/// A tmpfs mount. Unmounts on drop.
-pub(super) struct Tmpfs(std::path::PathBuf);
-
-impl Tmpfs {
-    pub(super) fn mount(mount_point: std::path::PathBuf, options: &str) -> Self {
-        std::fs::create_dir_all(&mount_point).unwrap();
-        let status = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", options, "tmpfs"])
-            .arg(&mount_point)
-            .status()
-            .unwrap();
-        assert!(status.success(), "failed to mount a tmpfs; these tests require root");
-        Self(mount_point)
-    }
-}
-
-impl Drop for Tmpfs {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
-        let _ = std::fs::remove_dir(&self.0);
-    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::our_side::{collect, login, upload};
 use crate::support::account::test_key;
 use crate::support::administrator::{Administrator, words};
 use crate::support::process::CommandOutput;
+use crate::support::tmpfs::Tmpfs;
 use crate::support::{Cluster, concurrent_guard, eventually, limits};
 
 pub(super) fn run(cluster: &Cluster, line: &str) -> CommandOutput {
@@ -251,16 +252,26 @@ fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
 }
 
 #[test]
-fn alert_says_that_the_archive_has_given_way() {
+fn archive_gives_way_to_uploads_with_an_alert() {
     let _guard = concurrent_guard();
-    let cluster = start_with(&["acme"]);
-    upload(&cluster, "acme", "inbox/order.csv", "order");
-    await_archived(&cluster, "", &["order.csv delivered"]);
+    let cluster = Cluster::start(1);
+    let _disk = Tmpfs::mount(cluster.path("small"), "size=16m");
+    cluster.create_storage("small", "strict");
+    let key = test_key(0).with_extension("pub");
+    let key = key.display();
+    let ours = format!("--our-account erp --our-key-file {key}");
+    run(
+        &cluster,
+        &format!("partner create acme --storage small --key-file {key} {ours} --wait"),
+    )
+    .assert_ok();
 
-    run(&cluster, "storage set files --reserve 1000TiB --wait").assert_ok();
-    let put = format!("put {} inbox/next.csv", cluster.path("upload").display());
-    login(&cluster, "acme").sftp(&put).assert_failed();
+    // More than the disk holds, and the archive keeps each file.
+    for number in 0..20 {
+        let content = format!("{number:09}\n").repeat(100_000);
+        upload(&cluster, "acme", &format!("inbox/{number}.csv"), &content);
+        assert!(collect(&cluster, "erp", &format!("acme/inbox/{number}.csv")) == content);
+    }
 
-    await_archived(&cluster, "", &[]);
     await_output(&cluster, "alert list --cause evicted", "archive", true);
 }

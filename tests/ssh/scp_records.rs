@@ -250,8 +250,8 @@ fn killed_client_publishes_nothing_and_leaves_no_files() {
             Err(output.combined())
         }
     });
-    // One byte less than is stored.
-    assert!(listing.contains(" 9 "), "{listing}");
+    // All of so small a file is sent again when it is resumed.
+    assert!(listing.contains(" 0 "), "{listing}");
 }
 
 #[test]

@@ -358,8 +358,8 @@ fn check_bucket(flavor: Flavor, is_encrypted: bool) {
 
     let site = Site::new(&cluster, bucket::STORAGE);
     site.assert_each_way_is_undone(WAYS);
-    site.assert_infected_file_stays_in_the_archive();
     site.assert_uploads_that_end_together_are_all_kept();
+    site.assert_infected_file_stays_in_the_archive();
     site.assert_erasure_leaves_nothing(|| {
         let size = |key: String| (key.clone(), files.get(&key).unwrap_or_default().len());
         files.keys("").into_iter().map(size).collect()

@@ -19,6 +19,7 @@ pub mod oidc;
 pub mod process;
 pub mod service;
 pub mod tls;
+pub mod tmpfs;
 pub mod tree;
 
 use std::path::{Path, PathBuf};
