@@ -215,14 +215,42 @@ fn partner_cannot_collect_a_file_that_our_program_is_still_writing() {
     drop(file);
     assert_eq!(collect(&cluster, "acme", "outbox/open.csv"), "first and last");
 
-    // A second link stands for a program on another machine, whose open files no node can see.
+    // A program that has opened it under another name stands for one on another machine, which no node can see.
     drop(create("stalled.csv"));
     let link = cluster.path("files/link");
     fs::hard_link(cluster.path("files/partners/acme/outbox/stalled.csv"), &link).unwrap();
     let mut file = fs::File::options().append(true).open(&link).unwrap();
-    assert_eq!(collect(&cluster, "acme", "outbox/stalled.csv"), "first");
     fs::remove_file(link).unwrap();
+    assert_eq!(collect(&cluster, "acme", "outbox/stalled.csv"), "first");
 
     file.write_all(b" and last").unwrap();
     await_output(&cluster, "alert list --partner acme", "stalled.csv", true);
+}
+
+#[test]
+fn files_that_wait_under_one_name_leave_in_order_and_only_a_retry_is_held() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+    run(&cluster, "transfer pause acme-in --wait").assert_ok();
+    for content in ["up", "down", "down", "up"] {
+        upload(&cluster, "acme", "inbox/status.csv", content);
+    }
+    run(&cluster, "transfer resume acme-in --wait").assert_ok();
+
+    await_output(&cluster, "alert list --partner acme", "same content", true);
+    let delivered = eventually("three deliveries", limits::CLIENT, || {
+        let files = fs::read_dir(cluster.path("files/erp/acme/inbox")).map_err(|error| error.to_string())?;
+        let files = files
+            .flatten()
+            .filter(|file| file.file_name().as_encoded_bytes().starts_with(b"status"));
+        let mut files = Vec::from_iter(files);
+        files.sort_by_key(|file| file.metadata().unwrap().created().unwrap());
+        let contents = Vec::from_iter(files.iter().map(|file| fs::read_to_string(file.path()).unwrap()));
+        if contents.len() == 3 {
+            Ok(contents)
+        } else {
+            Err(format!("{contents:?}"))
+        }
+    });
+    assert_eq!(delivered, ["up", "down", "up"]);
 }

@@ -41,7 +41,6 @@ pub(super) struct OpContext {
     /// Whether the client never comes back to a file that has arrived.
     pub(super) hands_over_at_once: bool,
     pub(super) partial_view: PartialView,
-    pub(super) last_alias: crate::upload::next::LastAlias,
     /// Whether the client takes a new file for an existing one, and so must be seen to write all of it.
     pub(super) must_write_all: bool,
     pub(super) archiving: Archiving,
@@ -160,7 +159,6 @@ impl OpContext {
             closing_tracking: None,
             hands_over_at_once: false,
             partial_view: PartialView::Hidden,
-            last_alias: Default::default(),
             must_write_all: false,
             archiving: Archiving::Normal,
             target: Arc::default(),

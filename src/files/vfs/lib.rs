@@ -95,7 +95,6 @@ pub use system::administrator::{AdminFiles, FileUpload};
 pub use system::endpoint::Endpoint;
 use tokio::sync::Semaphore;
 use upload::allowance::Purpose;
-use upload::next::LastAlias;
 pub use upload::next::name_as_sent;
 pub use upload::open::OPEN_UPLOADS;
 use upload::overlap::Overlap;
@@ -118,8 +117,6 @@ pub struct Vfs {
     records_arrivals: bool,
     hands_over_at_once: bool,
     partial_view: PartialView,
-    /// `None` unless the handle belongs to one connection.
-    last_alias: Option<LastAlias>,
     archiving: Archiving,
 }
 
@@ -260,7 +257,6 @@ impl Vfs {
             records_arrivals: true,
             hands_over_at_once: false,
             partial_view: PartialView::Hidden,
-            last_alias: None,
             archiving: Archiving::Normal,
         }
     }
@@ -315,7 +311,6 @@ impl Vfs {
         context.records_arrivals = self.records_arrivals;
         context.hands_over_at_once = self.hands_over_at_once;
         context.partial_view = self.partial_view.clone();
-        context.last_alias = self.last_alias.clone().unwrap_or_default();
         context.archiving = self.archiving.clone();
         context
     }
@@ -330,7 +325,7 @@ impl Vfs {
         follow: bool,
     ) -> Result<Attributes, VfsError> {
         let context = self.context(session);
-        let path = &context.last_alias.resolve(path);
+        let path = &context.as_meant(path);
         let Some(mounted) = context.locate(path)? else {
             return match context.mount_relation(path)? {
                 MountRelation::Ordinary => Err(VfsError::NotFound),
@@ -407,9 +402,11 @@ impl Vfs {
         options: &OpenOptions,
     ) -> Result<OpenFile, VfsError> {
         let mut context = self.context(session);
-        if options.write {
-            context.last_alias.clear(path);
-        }
+        let path = &if !options.write || options.append {
+            context.as_meant(path)
+        } else {
+            path.clone()
+        };
         let mut result = Self::open_file(&context, path, options).await;
 
         if let Err(denied @ VfsError::Denied(Operation::Overwrite | Operation::Append)) = result {
@@ -445,10 +442,7 @@ impl Vfs {
         }
         let next = context.path_of_next(path).await.ok_or(denied)?;
         context.must_write_all = !options.truncate;
-
-        let file = Self::open_file(context, &next, options).await?;
-        context.last_alias.set(path, &next);
-        Ok(file)
+        Self::open_file(context, &next, options).await
     }
 
     /// Opens `path` for reading. Returns `None` for a folder without recording a failed open, for callers that accept
@@ -590,7 +584,7 @@ impl Vfs {
         };
 
         let context = self.context(session);
-        let path = context.last_alias.resolve(path);
+        let path = context.as_meant(path);
         context.change_path(FileVerb::AttributesSet, &path, apply).await
     }
 
@@ -666,7 +660,8 @@ impl Vfs {
 
     /// Removes a file or a link.
     pub async fn remove(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<(), VfsError> {
-        self.remove_version(session, path, None).await
+        let path = self.context(session).as_meant(path);
+        self.remove_version(session, &path, None).await
     }
 
     /// Like [`remove`](Self::remove). An object store keeps a file that is not the `expected` version.
@@ -822,7 +817,7 @@ impl Vfs {
     ) -> BoxFuture<'a, Result<(), VfsError>> {
         Box::pin(async move {
             let context = self.context(session);
-            let from = from.clone();
+            let from = context.as_meant(from);
             let to = to.clone();
 
             if let Ok((source, target)) = Self::locate_rename(&context, &from, &to)
@@ -843,7 +838,6 @@ impl Vfs {
                         context.identify_target(context.storage_location(&to)).await;
                     }
 
-                    context.last_alias.clear(&to);
                     let mut to = to;
                     let mut result = Self::rename_with_allowances(&mut context.clone(), &from, &to, overwrite).await;
 
@@ -858,7 +852,6 @@ impl Vfs {
                             .boxed()
                             .await;
                         if result.is_ok() {
-                            context.last_alias.set(&to, &next);
                             to = next;
                         }
                     }

@@ -60,6 +60,7 @@ impl Vfs {
         request: HashRequest,
     ) -> Result<Vec<u8>, VfsError> {
         let mut context = self.context(session);
+        let path = &context.as_meant(path);
 
         // The hashes of small ranges would reveal the content.
         let is_whole_file = request.start == 0 && request.length.is_none() && request.block_size.is_none();

@@ -1,52 +1,29 @@
 //! Accepts the next file of a sender that reuses a name while its earlier file is still in the inbox.
 //!
 //! The earlier file has been acknowledged, so it is not replaced. The transfer takes it at once, which frees the name. If
-//! that takes too long, as in an outage, the next file gets a name of its own.
+//! that takes too long, as in an outage, the next file gets a name of its own. That follows from the ID of the file before it,
+//! so any node finds the latest one when the sender checks it under the name that it has sent.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::tables::file_records::MAX_ACCOUNT_RECORDS;
 use argosy_model::catalog::{Operation, StoragePath};
 use argosy_model::path::VirtualPath;
 use argosy_records::Known;
 use argosy_storage::{FileType, FileVersion, Location, MountedPath, Policy};
-use argosy_util::crypto::random;
-use parking_lot::Mutex;
+use argosy_util::crypto::short_hash;
 use tokio::time::{Instant, sleep};
 
 use crate::VfsError;
 use crate::context::OpContext;
 use crate::events::tracking::stored_at;
-use crate::limits::MAX_NAME_WAIT;
+use crate::limits::{MAX_NAME_WAIT, OWN_UPLOAD_TIME};
 use crate::record::handover::{folder_of, is_emptied};
 
-/// Precedes the random digits in such a name, as in `status-next-3fa91c07.csv`.
+/// Precedes the digits in such a name, as in `status-next-3fa91c07.csv`.
 const INFIX: &[u8] = b"-next-";
 const DIGITS: usize = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-
-/// The last upload of a client that has got a name of its own. The client checks it under the name that it has sent.
-#[derive(Clone, Default)]
-pub(crate) struct LastAlias(Arc<Mutex<Option<(VirtualPath, VirtualPath)>>>);
-
-impl LastAlias {
-    /// Returns the path of the file that the client calls `path`.
-    pub fn resolve(&self, path: &VirtualPath) -> VirtualPath {
-        match &*self.0.lock() {
-            Some((sent, stored)) if sent == path => stored.clone(),
-            _ => path.clone(),
-        }
-    }
-
-    pub fn set(&self, sent: &VirtualPath, stored: &VirtualPath) {
-        *self.0.lock() = (sent != stored).then(|| (sent.clone(), stored.clone()));
-    }
-
-    /// Forgets the alias of `path`, because the client is about to give that name to another file.
-    pub fn clear(&self, path: &VirtualPath) {
-        self.0.lock().take_if(|(sent, _)| sent == path);
-    }
-}
 
 /// Splits a name before all of its extensions.
 fn split_name(path: &VirtualPath) -> (&[u8], &[u8]) {
@@ -68,15 +45,41 @@ pub fn name_as_sent(path: &VirtualPath) -> VirtualPath {
     sent().unwrap_or_else(|| path.clone())
 }
 
+/// Returns the path of the file that was sent as `path` while `earlier` was waiting.
+fn path_after(path: &VirtualPath, earlier: &Known) -> Option<VirtualPath> {
+    let (stem, extensions) = split_name(path);
+    let digits = format!("{:0DIGITS$x}", short_hash(earlier.id.as_bytes()) as u32);
+    path.parent()?
+        .join(&[stem, INFIX, digits.as_bytes(), extensions].concat())
+        .ok()
+}
+
 impl OpContext {
-    /// Returns an unused path beside `path`, if the same transfers take a file there.
+    /// Returns the latest of the account's waiting uploads that were sent as `path`, and where it is.
+    fn latest_upload(&self, path: &VirtualPath) -> Option<(VirtualPath, Known)> {
+        let own_upload = |path: VirtualPath| {
+            let known = self.inner.records.at(&self.storage_location(&path)?)?;
+            (Some(known.record.sender_id) == self.sender_id()).then_some((path, known))
+        };
+
+        let uploads = std::iter::successors(own_upload(path.clone()), |(_, known)| {
+            own_upload(path_after(path, known)?)
+        });
+        uploads.take(2 * MAX_ACCOUNT_RECORDS).last()
+    }
+
+    /// Returns the path of the file that the client means by `path`: the one that it has just sent under that name.
+    pub(crate) fn as_meant(&self, path: &VirtualPath) -> VirtualPath {
+        match self.latest_upload(path) {
+            Some((own, known)) if self.inner.clock.now() < known.record.progress.used + OWN_UPLOAD_TIME => own,
+            _ => path.clone(),
+        }
+    }
+
+    /// Returns a path beside `path` for the next file of that name, if the same transfers take a file there.
     pub(crate) fn own_name(&self, path: &VirtualPath) -> Option<VirtualPath> {
-        let (stem, extensions) = split_name(path);
-        let digits = format!("{:0DIGITS$x}", u32::from_be_bytes(random().ok()?));
-        let own = path
-            .parent()?
-            .join(&[stem, INFIX, digits.as_bytes(), extensions].concat())
-            .ok()?;
+        let (_, latest) = self.latest_upload(path)?;
+        let own = path_after(path, &latest)?;
 
         let transfers = |path| self.pending_transfers(self.storage_location(path), Some(u64::MAX));
         let is_equivalent = transfers(&own) == transfers(path) && self.authorize(Operation::Write, &own).is_ok();

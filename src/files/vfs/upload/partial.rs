@@ -30,7 +30,6 @@ impl Vfs {
     pub fn with_resume(&self) -> Self {
         Self {
             partial_view: PartialView::Resumable(Arc::default()),
-            last_alias: Some(Default::default()),
             ..self.clone()
         }
     }

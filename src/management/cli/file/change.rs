@@ -27,9 +27,9 @@ pub enum ChangeCommand {
     /// A file goes only to the destinations that are not known to have it. The partner may already have a file that is in
     /// doubt, so ask them first.
     Retry(Selection),
-    /// Release files that a transfer holds because of --require-release
+    /// Release files that a transfer holds as doubtful, or because of --require-release
     ///
-    /// You cannot release a file that you have sent. On a terminal, the files are listed first, and only that
+    /// With --require-release, you cannot release a file that you have sent. On a terminal, the files are listed first, and only that
     /// content is released. To reject a file, run `argosy file skip`.
     Release {
         #[command(flatten)]
@@ -39,7 +39,8 @@ pub enum ChangeCommand {
     },
     /// Give up files that have failed, are in doubt or are held
     ///
-    /// They stay in the source, and are ignored until they change. --all leaves out those that wait to be released.
+    /// They stay in the source, and are ignored until they change. A doubtful file goes to the archive instead, unless
+    /// the transfer keeps its files. --all leaves out those that wait to be released.
     Skip {
         #[command(flatten)]
         selection: Selection,

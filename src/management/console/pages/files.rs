@@ -489,6 +489,14 @@ struct FilePage<'a> {
 }
 
 impl FilePage<'_> {
+    /// Returns the tracking ID of the file that this one repeats.
+    fn original(&self) -> Option<&str> {
+        self.file
+            .deliveries
+            .iter()
+            .find_map(|delivery| delivery.original.as_deref())
+    }
+
     /// Says what went wrong, for a file that has a `reason` but no explanation.
     fn verdict(&self) -> String {
         let state = self.file.state;

@@ -258,7 +258,6 @@ impl Upload {
             }
         }
 
-        client.last_alias.set(&wanted.path, &own.path);
         stored.location = own.clone();
     }
 

@@ -238,6 +238,22 @@ async fn next_file_gets_a_name_of_its_own_while_the_transfer_stands_still() {
 }
 
 #[tokio::test]
+async fn sender_checks_and_removes_its_next_file_through_any_node() {
+    let inbox = Inbox::new();
+    inbox.grant(&[Operation::Write, Operation::Read, Operation::Delete]);
+    inbox.alice.upload("/a", b"first").await.unwrap();
+    inbox.alice.upload("/a", b"second").await.unwrap();
+
+    let other = inbox.other_node("alice");
+    assert_eq!(other.download("/a").await.unwrap(), b"second");
+    other.remove("/a").await.unwrap();
+
+    inbox.wait(30).await;
+    assert_eq!(inbox.stored_names(), ["a"]);
+    assert_eq!(inbox.content("/a").await.unwrap(), b"first");
+}
+
+#[tokio::test]
 async fn files_wait_for_a_late_rename_only_if_their_names_may_not_be_final() {
     for (extension, waits) in [("csv.new", true), ("inprogress", true), ("CSV", false), ("001", false)] {
         let inbox = Inbox::new();

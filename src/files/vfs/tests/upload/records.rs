@@ -253,10 +253,11 @@ async fn file_is_back_in_its_folder_after_a_restore_before_any_job_runs() {
 
     // It counts as handed over, so another upload does not replace it.
     repeating.upload("/day/a", b"order 2").await.unwrap();
-    assert_eq!(repeating.download("/day/a").await.unwrap(), b"order");
+    assert_eq!(repeating.download("/day/a").await.unwrap(), b"order 2");
 
     repeating.vfs.follow_records_once().await;
-    assert_eq!(std::fs::read_dir(inbox.fixture.on_disk("day")).unwrap().count(), 1);
+    assert_eq!(inbox.fixture.read_file("day/a").unwrap(), b"order");
+    assert_eq!(std::fs::read_dir(inbox.fixture.on_disk("day")).unwrap().count(), 2);
 }
 
 #[tokio::test]

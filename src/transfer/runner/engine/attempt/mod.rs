@@ -6,6 +6,7 @@ mod as2;
 mod destinations;
 mod outcome;
 mod partners;
+mod predecessor;
 mod record;
 mod release;
 mod repeats;

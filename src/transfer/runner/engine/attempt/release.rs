@@ -42,6 +42,7 @@ impl Attempt<'_> {
 
     /// Fails unless the content may go to `route`. The reason that an operator most needs to know comes first.
     pub(super) async fn check_holds(&self, route: &Route, content: Content<'_>) -> Result<(), Fault> {
+        self.await_predecessor().await?;
         if self.hold_reason() == Some(HoldReason::Cancelled) {
             self.check_release(&route.key, content).await?;
         }
@@ -114,7 +115,8 @@ impl Attempt<'_> {
             let original = release.original.clone();
             self.record.set_release(release);
             record.hold = Some(Hold::Unreleased);
-            record.error = hold.doubt(original.as_deref());
+            // An alert has one reason for all its files.
+            record.error = hold.doubt(None);
             self.save(Some(&record)).await?;
             self.set_replaceable(hold == HoldReason::Repeat && !record.has_progress())
                 .await;

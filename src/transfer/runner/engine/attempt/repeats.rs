@@ -131,6 +131,7 @@ impl Attempt<'_> {
         let mut all_in_flight = self.run.contents_in_flight.lock();
         let is_same = |earlier: &DeliveredFile| earlier.content == content_hash(digest);
         let namesake = self.recent(&self.name_key(route)).filter(is_same);
+        let namesake = namesake.filter(|earlier| !self.is_brought_back(earlier));
         if namesake.is_some() || !self.config.spec.repeats.any_name {
             return Ok(namesake);
         }
@@ -194,6 +195,13 @@ impl Attempt<'_> {
 
         let changes = known.map(|key| DeliveredChange { key, file: None });
         self.repeats.changes.lock().extend(changes);
+    }
+
+    /// Returns whether this is the file `earlier` itself, which a person has restored or had resent into the source.
+    fn is_brought_back(&self, earlier: &DeliveredFile) -> bool {
+        let own_id = self.tracking.as_ref().map(|tracking| tracking.id.as_str());
+        let has_left = earlier.kept_version.is_none();
+        has_left && self.record.is_announced() && own_id.is_some() && own_id == earlier.tracking_id.as_deref()
     }
 
     fn may_be_repeat(&self, route: &Route) -> bool {

@@ -16,6 +16,12 @@ async fn file_that_another_program_has_open_waits_until_it_is_closed() {
         .spawn()
         .unwrap();
 
+    // Other tests share the latest search for open files, which may be older than the program.
+    let view = (fixture.node.views)();
+    let endpoint = fixture.node.vfs.endpoint("test", view.storages.get("files").unwrap());
+    let search = async { while !endpoint.has_writer(&path("/in/a")).await {} };
+    tokio::time::timeout(Duration::from_secs(30), search).await.unwrap();
+
     let (run, _work) = fixture.start();
     eventually("the wait", || run.report().retrying == 1).await;
     assert_eq!(fixture.count("transfer-delivered"), 0);
