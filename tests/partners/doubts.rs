@@ -231,11 +231,11 @@ fn partner_cannot_collect_a_file_that_our_program_is_still_writing() {
 fn files_that_wait_under_one_name_leave_in_order_and_only_a_retry_is_held() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
-    run(&cluster, "transfer pause acme-in --wait").assert_ok();
+    run(&cluster, "transfer pause acme-in").assert_ok();
     for content in ["up", "down", "down", "up"] {
         upload(&cluster, "acme", "inbox/status.csv", content);
     }
-    run(&cluster, "transfer resume acme-in --wait").assert_ok();
+    run(&cluster, "transfer resume acme-in").assert_ok();
 
     await_output(&cluster, "alert list --partner acme", "same content", true);
     let delivered = eventually("three deliveries", limits::CLIENT, || {
