@@ -74,8 +74,8 @@ class Relay:
     def __init__(self, host, port, round_trip, listen_port=0):
         with socket.create_server((host, listen_port)) as listener:
             self.port = listener.getsockname()[1]
-            self.process = multiprocessing.Process(target=serve, args=(listener, (host, port), round_trip / 2),
-                                                   daemon=True)
+            self.process = multiprocessing.get_context("fork").Process(target=serve, args=(listener, (host, port), round_trip / 2),
+                                                                       daemon=True)
             self.process.start()
 
     def cpu(self):
