@@ -81,7 +81,7 @@ impl Inner {
         result
     }
 
-    /// Starts a commit, which goes on if the future is dropped.
+    /// Starts a commit, which continues if the future is dropped.
     fn change_move(&self, id: u64, pending: Option<PendingMove>) -> impl Future<Output = ()> + use<> {
         let operation = OperationalOp::Move(Box::new(MoveChange { id, pending }));
         self.records.commit_briefly(operation)

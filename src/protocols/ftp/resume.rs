@@ -1,6 +1,6 @@
 //! Finds out where the data of a client starts that resumes a partial upload.
 //!
-//! The VFS reports less than is stored, and compares what is sent again. FTP has no offsets in its data, so it must be told the start.
+//! The VFS reports less than is stored, and compares what is sent again. FTP has no offsets in its data, so the VFS needs the start offset.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Checks that the data with which a client resumes an upload belongs to the same file.
 //!
-//! The client is told a smaller size than is stored, so it sends the end again, and that is compared. This also makes it
+//! The reported size is less than the stored one, so the client sends the end again, and that is compared. This also makes it
 //! send something after an interruption that came after the last byte, without which the file would never be published.
 
 use argosy_model::hold::{UPLOAD_BLOCK_BYTES, looks_cancelled};
@@ -40,7 +40,7 @@ enum Course {
     },
     /// The client writes the file from its beginning, without having truncated it.
     Rewriting,
-    /// The client continues from an offset that it knows by itself.
+    /// The client continues from an offset that the server has not reported.
     Independent,
 }
 

@@ -86,7 +86,7 @@ impl OpContext {
         })
     }
 
-    /// Returns and forgets the size that the client was last told for `path`.
+    /// Removes and returns the size that was last reported to the client for `path`.
     pub(crate) fn take_reported_size(&self, path: &VirtualPath) -> Option<u64> {
         let PartialView::Resumable(reported) = &self.partial_view else {
             return None;
