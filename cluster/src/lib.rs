@@ -50,7 +50,7 @@ pub use bootstrap::Admission;
 pub use envelope::PreviousCa;
 pub use error::NodeError;
 pub use identity::Passphrase;
-pub use node::backup::{Backup, BackupContent, BackupError, BackupSummary};
+pub use node::backup::{Attachment, Backup, BackupContent, BackupError, BackupSummary};
 pub use node::recovery::{RecoverError, StoppedNode};
 pub use node::{
     CaError, Cluster, ClusterCertificates, ClusterStatus, InitOptions, IssuedJoinToken, JoinOptions, Member,

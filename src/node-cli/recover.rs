@@ -153,7 +153,7 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
     };
 
     let build = || {
-        let restored = StoppedNode::<Catalog>::restore(&options, backup, &backup_passphrase);
+        let restored = StoppedNode::<Catalog>::restore(&options, backup, &backup_passphrase, &config.replicas_dir());
         let (node, summary) = restored.map_err(|error| read_error(&args.backup, &error))?;
         if crate::decrypt::warn_of_missing_keys(&node.view()) {
             sys::write_file(&data.join(argosy_server::drain::MARKER_FILE), b"", 0o600)?;
@@ -241,7 +241,10 @@ async fn start_epoch(
             operational: expectations
                 .chain(checks)
                 .take(MAX_OPERATIONAL_OPS - 1)
-                .chain([OperationalOp::Reset { reason, is_restore }])
+                .chain([OperationalOp::Reset {
+                    reason,
+                    is_restore: true,
+                }])
                 .collect(),
             ..Transaction::default()
         },
@@ -291,10 +294,10 @@ fn report(
         "{headline} It is the only member of epoch {epoch}.\n{}\n\
          Next steps:\n  \
          1. Start the node: {}\n  \
-         2. Repeat any lost changes. Check that disabled accounts and revoked keys are still disabled and revoked.\n  \
+         2. Repeat any lost changes.\n  \
          3. Join the other nodes with empty data directories and new join tokens.\n  \
          4. {files}\n  \
-         5. Jobs such as transfers and scheduled backups are paused. Resume them: argosy node job resume",
+         5. The cluster refuses uploads and runs no job until it takes over: argosy node job resume",
         cutoff.describe(),
         start_command(&config.data_dir),
     );

@@ -80,6 +80,7 @@ pub struct Components {
     /// Where transfers keep the only copies of files.
     pub undelivered_dir: PathBuf,
     pub probes: StorageProbes,
+    pub gate: crate::admission::Gate,
     pub object_store_memory: MemoryBudget,
     pub coordinator: Arc<Coordinator>,
     pub scanners: Arc<Scanners>,
@@ -210,6 +211,7 @@ impl Components {
             keyring,
             undelivered_dir: config.data_dir.join(argosy_transfer::job::UNDELIVERED_DIR),
             probes: StorageProbes::default(),
+            gate: Default::default(),
             object_store_memory,
             coordinator,
             scanners,

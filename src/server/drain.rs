@@ -35,7 +35,7 @@ pub enum DrainMode {
 }
 
 /// What the ports and their connections must do at a given time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DrainStage {
     /// The ports are open.
     Accepting,
@@ -126,8 +126,11 @@ impl NodeDrain {
 
     /// Returns a reason while the node is drained, and afterwards until its ports are open again.
     fn not_ready_reason(&self) -> Option<String> {
-        let is_drained = self.is_drained() || self.enforced.borrow().drained_connections.is_some();
-        is_drained.then(|| "the node is drained".to_owned())
+        if self.is_drained() {
+            return Some("the node is drained".to_owned());
+        }
+        let are_closed = self.enforced.borrow().drained_connections.is_some();
+        are_closed.then(|| "its ports are closed".to_owned())
     }
 
     /// Returns how much longer a drained node accepts connections, or `None` if the node is not drained.

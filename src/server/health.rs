@@ -18,6 +18,12 @@ impl Components {
         general.extend(self.supervisor.failures());
         general.extend(ready::journal_problem(&self.node.journal));
         general.extend(self.replication.problems());
+        general.extend(
+            self.gate
+                .admission()
+                .reason()
+                .map(|reason| format!("accepts no clients: {reason}")),
+        );
 
         let mut advice = self.replica_problems.borrow().clone();
         advice.extend(general.into_iter().map(NodeFailure::general));
@@ -93,17 +99,27 @@ impl Components {
 
     /// Returns the readiness of the node, regardless of a drain or a shutdown.
     pub fn readiness(&self) -> Readiness {
+        let mut reasons = self.faults();
+        reasons.extend(ready::service_faults(
+            &self.node.view(),
+            &self.enforced.borrow(),
+            &self.node.name,
+        ));
+        reasons.extend(self.gate.admission().reason().map(str::to_owned));
+        Readiness { reasons }
+    }
+
+    /// Returns why the node cannot serve clients, as far as that does not depend on its ports.
+    pub fn faults(&self) -> Vec<String> {
         let node = &self.node;
         let status = node.status();
-        let mut reasons: Vec<_> = status.health.not_ready.into_iter().collect();
         let view = node.view();
-        let age = || node.leader_contact_age();
-        reasons.extend(ready::not_ready_reasons(
-            &view,
-            &self.enforced.borrow(),
-            &node.name,
-            age,
-        ));
+
+        let mut reasons: Vec<_> = status.health.not_ready.into_iter().collect();
+        reasons.extend(
+            view.staleness_error(|| node.leader_contact_age())
+                .map(|reason| reason.to_string()),
+        );
         reasons.extend(self.supervisor.not_ready_reasons());
         reasons.extend(self.probes.not_ready_reasons(&view));
         // A site that is cut off cannot ask the others whether they do better, and they cannot do worse.
@@ -111,7 +127,7 @@ impl Components {
             reasons.push("this node has no quorum, and every required storage has failed on it".to_owned());
         }
         reasons.extend(ready::journal_refusal(&view, &node.journal));
-        Readiness { reasons }
+        reasons
     }
 
     /// Returns the warnings that are the same on every node.

@@ -1,6 +1,7 @@
 //! Assembles a node from its components and defines their startup and shutdown order.
 
 mod admin;
+pub mod admission;
 mod cluster;
 mod components;
 pub mod config;

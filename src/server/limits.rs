@@ -42,3 +42,14 @@ pub const ELECTION_ROUND_TRIPS: u32 = 6;
 pub const MIN_DRAIN_PROBES: usize = 2;
 /// How long a request to drain or undrain waits for the ports to close or open before it responds.
 pub const DRAIN_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time for which a fault must last before the ports close, and must be gone before they open.
+pub const ADMISSION_DELAY: Duration = Duration::from_secs(10);
+/// Time between two decisions about that.
+pub const ADMISSION_INTERVAL: Duration = Duration::from_millis(500);
+/// Time allowed for a member to say whether it can serve clients.
+pub const CAN_SERVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time between two readings of the other nodes' probes, while this node has no leader.
+pub const PROBE_READING_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of those intervals for which a running node must lack a leader first.
+pub const LEADERLESS_GRACE_ROUNDS: u32 = 2;

@@ -5,6 +5,7 @@ use std::time::Instant;
 use argosy_auth::links::{AccountMail, AccountMailer};
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_automation::mail::{Mail, SendError, send_once, tenants};
+use argosy_model::catalog::tables::operational::standby_reason;
 use argosy_node::NodeHandle;
 use futures_util::TryFutureExt;
 
@@ -35,6 +36,11 @@ pub fn mailer(node: NodeHandle) -> AccountMailer {
               }| {
             if tenant.is_some_and(|tenant| !tenants::admit(&tenant, 1, Instant::now())) {
                 let reason = Reason::new(ReasonCode::Limit, "the tenant has sent too much mail; try again later");
+                return Box::pin(std::future::ready(Err(reason)));
+            }
+
+            if node.view().operational.may_be_copy() {
+                let reason = Reason::new(ReasonCode::Unavailable, standby_reason().to_string());
                 return Box::pin(std::future::ready(Err(reason)));
             }
 

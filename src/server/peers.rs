@@ -47,6 +47,7 @@ impl PeerEndpoint {
         argosy_session::peers::add_routes(&mut router, &cx.node, &cx.registry);
         argosy_vfs::storages::coordination::add_route(&mut router, &cx.coordinator);
         argosy_encryption::add_route(&mut router, cx.undelivered_dir.clone());
+        crate::admission::Gate::add_route(&mut router, cx);
         cx.clocks.add_route(&mut router);
         cx.handlers.add_route(&mut router);
         cx.logins.add_route(&mut router);

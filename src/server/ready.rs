@@ -3,29 +3,17 @@
 //! Only local state is considered. After a loss of quorum, the surviving nodes must stay in rotation as long as they
 //! can serve clients.
 
-use std::time::Duration;
-
 use argosy_events::Journal;
 use argosy_model::catalog::{AuditFailurePolicy, View};
 
 use crate::reconcile::EnforcementStatus;
 
-/// Returns the reasons why `node` is not ready, or an empty list if it is ready.
-///
-/// `age` returns the time since the last contact with a confirmed leader.
-pub fn not_ready_reasons(
-    view: &View,
-    enforced: &EnforcementStatus,
-    node: &str,
-    age: impl FnOnce() -> Duration,
-) -> Vec<String> {
+/// Returns why the services of `node` cannot serve clients, or an empty list if one can.
+pub fn service_faults(view: &View, enforced: &EnforcementStatus, node: &str) -> Vec<String> {
     let mut reasons = Vec::new();
     if enforced.revision == 0 {
         reasons.push("waiting for the initial configuration".to_owned());
     }
-
-    // A node with a stale view rejects every login, while other nodes may still accept them.
-    reasons.extend(view.staleness_error(age).map(|reason| reason.to_string()));
 
     let services = view.services.iter();
     let services = services.filter(|(_, service)| service.spec.is_enabled_on(node));
@@ -69,9 +57,8 @@ pub fn journal_refusal(view: &View, journal: &Journal) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use argosy_model::catalog::Service;
     use argosy_model::catalog::testing::object;
-    use argosy_model::catalog::{Service, Settings};
-    use argosy_model::units::TimeSpan;
 
     use super::*;
 
@@ -85,7 +72,7 @@ mod tests {
         service.enabled = false;
         let service = object("sftp", service);
         view.services.insert(service.name.clone(), service);
-        let reasons = not_ready_reasons(&view, &enforced, "node-1", || Duration::ZERO);
+        let reasons = service_faults(&view, &enforced, "node-1");
         assert_eq!(reasons, ["no service is enabled on this node"]);
         assert!(is_vote_only(&view, "node-1"));
         let enabled = object("other", Service::sftp(23, Vec::new()));
@@ -95,36 +82,27 @@ mod tests {
 
     #[test]
     fn ready_while_any_login_is_possible() {
-        let check = |max_staleness: Option<u64>, revision: u64, failed: &[&str], expected: &[&str]| {
+        let check = |revision: u64, failed: &[&str], expected: &[&str]| {
             let mut view = View::default();
             for name in ["one", "two"] {
                 let service = object(name, Service::sftp(22, Vec::new()));
                 view.services.insert(service.name.clone(), service);
             }
-            let settings = Settings {
-                max_staleness: max_staleness.map(TimeSpan::secs),
-                ..Settings::default()
-            };
-            let settings = object("cluster", settings);
-            view.settings.insert(settings.name.clone(), settings);
             let failure = |name: &&str| (format!("service/{name}"), "taken".to_owned());
             let enforced = EnforcementStatus {
                 revision,
                 failures: failed.iter().map(failure).collect(),
                 ..EnforcementStatus::default()
             };
-            let found = not_ready_reasons(&view, &enforced, "node-1", || Duration::from_secs(61));
+            let found = service_faults(&view, &enforced, "node-1");
             assert_eq!(found.len(), expected.len(), "{found:?}");
             for (reason, expected) in found.iter().zip(expected) {
                 assert!(reason.contains(expected), "{reason}");
             }
         };
-        check(None, 1, &[], &[]);
-        check(None, 0, &[], &["waiting for the initial configuration"]);
-        check(None, 1, &["one"], &[]);
-        check(None, 1, &["one", "two"], &["service/one: taken", "service/two: taken"]);
-        // A node that has been partitioned for longer than `max_staleness` rejects all logins.
-        check(Some(61), 1, &[], &[]);
-        check(Some(60), 1, &[], &["no confirmed leader for 61 s"]);
+        check(1, &[], &[]);
+        check(0, &[], &["waiting for the initial configuration"]);
+        check(1, &["one"], &[]);
+        check(1, &["one", "two"], &["service/one: taken", "service/two: taken"]);
     }
 }

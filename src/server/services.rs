@@ -80,6 +80,7 @@ pub fn reconciler(
         tls_configs: TlsConfigCache::new(unseal_fn(node), shared_secret(node), clock.clone()),
         ports: PortReconciler::new(Arc::new(opener), journal.clone(), name.clone(), config.service_address),
         drain: cx.drain.subscribe(),
+        admission: cx.gate.subscribe(),
         bans: BanTracker::new(journal.clone(), clock.clone()),
         expiries: ExpiryMonitor::new(journal.clone(), clock.clone()),
         enforced,
@@ -95,6 +96,8 @@ pub fn start(cx: &Components, reconciler: Reconciler, stop: StopSignal) -> JoinH
 
 /// Runs the startup steps that must finish before the first service port opens.
 async fn prepare(cx: Components, stop: StopSignal) {
+    cx.gate.read_probes(&cx).await;
+
     let synchronize = async {
         initial_sync::wait(&cx.node).await;
         // Do not authenticate clients or make changes with a clock that the other nodes know to be wrong.

@@ -98,6 +98,7 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
     });
     workers.spawn("file-records", |cx| cx.vfs.follow_records(cx.node));
     workers.spawn("storage-probe", |cx| cx.probes.run(cx.node, cx.vfs));
+    workers.spawn("admission", |cx| cx.gate.clone().run(cx));
     workers.spawn("object-store-memory", |cx| {
         object_stores::follow_memory_limit(cx.node, cx.object_store_memory)
     });
@@ -110,6 +111,9 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
         Retention { replication }.run().await;
     });
     workers.spawn("backup-age", |cx| cx.backup_times.refresh(cx.node));
+    workers.spawn("withdrawal-notes", |cx| {
+        argosy_backup::withdrawals::write_notes(cx.node, cx.vfs)
+    });
     workers.spawn("restored-files", |cx| {
         argosy_backup::files::find_after_restore(cx.node, cx.vfs)
     });
@@ -177,6 +181,7 @@ fn job_context(cx: Components) -> JobContext {
             authenticator: cx.authenticator,
         }),
         Arc::new(BackupJob {
+            journals: cx.index.journal_store(),
             node: node.clone(),
             vfs: vfs.clone(),
         }),

@@ -179,7 +179,7 @@ fn one_person_cannot_get_around_approval() {
     }
     // Disabling never waits, but nothing can come along with it.
     request(&anna, "account set acme --enabled false --description x");
-    let provider = json!({"type": "http", "url": "https://example.org/", "group_mappings": [{"external": "x", "admin_role": "owner"}]});
+    let provider = json!({"type": "http", "url": "https://example.org/", "allowed_groups": "any", "group_mappings": [{"external": "x", "admin_role": "owner"}]});
     anna.api
         .put("/api/v1/identity-providers/own", &provider)
         .assert_problem(&[422]);

@@ -21,23 +21,30 @@ fn transfer(tenant: Option<&str>, from: &str, to: &str, name: &str) -> Value {
 }
 
 #[test]
-fn metrics_need_a_token_or_a_network_once_there_is_a_tenant() {
+fn names_in_the_metrics_need_a_token_or_a_network() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let owner = Administrator::with_token(&cluster, &cluster.token);
     let stranger = cluster.api(0).with_token(None);
-    stranger.get("/metrics").assert_ok();
+    let has_names = |api: &crate::support::AdminClient| {
+        let text = api.get("/metrics").assert_ok().text();
+        assert!(
+            text.contains("argosy_raft_quorum 1") && text.contains("storage="),
+            "{text}"
+        );
+        text.contains("storage=\"files\"")
+    };
+    assert!(!has_names(&stranger) && has_names(&owner.api));
+
     let tenant = json!({"folders": [{"storage": "files", "path": "/finance"}]});
-    let created = owner.api.put("/api/v1/tenants/finance", &tenant).assert_ok().text();
-    assert!(created.contains("metrics networks"), "{created}");
+    owner.api.put("/api/v1/tenants/finance", &tenant).assert_ok();
     let fiona = Administrator::create(&cluster, "fiona", "--role operator --tenant finance");
-    stranger.get("/metrics").assert_problem(&[401]);
     fiona.api.get("/metrics").assert_problem(&[403]);
-    owner.api.get("/metrics").assert_ok();
+
     owner.run("settings set --metrics-network 0.0.0.0/1 --metrics-network 128.0.0.0/1");
-    stranger.get("/metrics").assert_problem(&[401]);
+    assert!(!has_names(&stranger));
     owner.run("settings set --metrics-network 127.0.0.0/8");
-    stranger.get("/metrics").assert_ok();
+    assert!(has_names(&stranger));
 }
 
 #[test]

@@ -366,3 +366,61 @@ fn nothing_remains_of_a_stolen_token() {
     assert!(accepts_password(&cluster, &account, &account.password));
     cluster.api(0).get("/api/v1/whoami").assert_ok();
 }
+
+#[test]
+fn own_password_change_shows_what_a_thief_has_added_and_revokes_it_unless_kept() {
+    let shared = crate::support::shared_cluster();
+    let service = Service::create_as(&shared, "http", &json!({}));
+    let site = Site {
+        origin: format!("http://{}", shared.nodes[0].socket_addr(service.port)),
+    };
+
+    for is_kept in [true, false] {
+        let mut account = Account::new(&shared);
+        account.spec["sharing"] = json!({"allow": "all"});
+        account.put(&shared, 0);
+        account.write_file("report", b"secret");
+
+        site.post(
+            &account,
+            "/api/account/v1/keys",
+            &json!({"key": public_key(test_key(1))}),
+        );
+        site.post(&account, "/api/account/v1/tokens", &json!({"name": "intruder"}));
+        let created = site.post(
+            &account,
+            "/api/files/v1/shares",
+            &json!({"kind": "download", "path": "/report"}),
+        );
+        let link = format!("/s/{}", between(&created, "/s/", '"'));
+
+        let cookie = site.sign_in(&account);
+        let (_, page) = site.send("/account", &["-H", &cookie]);
+        assert!(
+            ["<li>SSH key", "intruder", "/report"]
+                .iter()
+                .all(|text| page.contains(text)),
+            "{page}"
+        );
+
+        let old = format!("password={}", account.password);
+        let choice = if is_kept {
+            "keep_keys_and_tokens=on&keep_links=on"
+        } else {
+            ""
+        };
+        let new = format!("new=an-entirely-new-one&confirmation=an-entirely-new-one&{choice}");
+        assert_eq!(
+            site.send("/account", &["-H", &cookie, "--data-urlencode", &old, "-d", &new])
+                .0,
+            303
+        );
+
+        assert_eq!(accepts_thief_key(&shared, &account), is_kept);
+        assert_eq!(site.admits(&link, &["-d", ""]), is_kept);
+        assert!(
+            Login::new(&shared, &account, 0).succeeds(),
+            "the administrator's key is gone"
+        );
+    }
+}

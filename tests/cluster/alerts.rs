@@ -38,7 +38,7 @@ fn rules_and_dashboard_use_existing_metrics() {
 
 #[test]
 fn every_alert_has_a_runbook_and_a_test() {
-    let rules: Value = serde_yaml_ng::from_str(&read(RULES)).unwrap();
+    let rules: Value = serde_saphyr::from_str(&read(RULES)).unwrap();
     let groups = rules["groups"].as_array().unwrap().iter();
     let page = "docs/operations/runbooks.md";
     let tests = read(RULE_TESTS);

@@ -146,6 +146,98 @@ fn restore_keeps_state_keys_and_tokens() {
     assert_eq!(metric(&source, 0, "argosy_jobs_paused"), Some(0.0));
 }
 
+/// Returns the paths and contents of everything below `folder`.
+fn tree(folder: &Path) -> BTreeSet<(std::path::PathBuf, Vec<u8>)> {
+    let mut found = BTreeSet::new();
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            found.extend(tree(&path));
+        }
+        found.insert((path.clone(), std::fs::read(path).unwrap_or_default()));
+    }
+    found
+}
+
+#[test]
+fn rehearsal_touches_nothing_and_takes_over_only_from_a_stopped_original() {
+    let _guard = concurrent_guard();
+    let source = Cluster::start(1);
+    let account = Account::create(&source);
+    account.write_file("invoice", b"invoice");
+
+    // Only the copy has this server, once the original has deleted it.
+    let unused = std::net::TcpListener::bind(source.nodes[0].socket_addr(0));
+    let bank_address = unused.unwrap().local_addr().unwrap();
+    let url = format!("http://{bank_address}/");
+    let server = json!({"type": "http", "url": url, "allow_private_network": true});
+    source.api(0).put("/api/v1/storages/bank", &server).assert_ok();
+    let mut disabled = Account::create(&source);
+    let deleted = Account::create(&source);
+    let report = account.write_local_file(&source, "report", b"report");
+    Login::new(&source, &account, 0)
+        .sftp(&format!("put {} report\n", report.display()))
+        .assert_ok();
+    let await_report = |cluster: &Cluster| {
+        eventually("the history of the file", limits::START, || {
+            let listed = cluster.cli(0, &["file", "list"], b"").combined();
+            listed.contains("report").then_some(()).ok_or(listed)
+        });
+    };
+    await_report(&source);
+
+    let file = source.back_up("argosy.backup");
+    disabled.update(&source, 0, json!({"enabled": false}));
+    source.api(0).delete(&deleted.api_path()).assert_ok();
+    source.api(0).delete("/api/v1/storages/bank?wait=enforced").assert_ok();
+
+    let mut target = Cluster::empty();
+    let node = target.next_node();
+    restore(&file, crate::support::cluster::BACKUP_PASSPHRASE, &node).assert_ok();
+    let bank = std::net::TcpListener::bind(bank_address).unwrap();
+    bank.set_nonblocking(true).unwrap();
+    node.start();
+    target.token.clone_from(&source.token);
+    target.nodes.push(node);
+    target.wait_ready(0);
+
+    await_report(&target);
+    assert_error(
+        target.cli(0, &["node", "job", "resume"], b""),
+        "original cluster is still using",
+    );
+    source.nodes[0].kill();
+
+    let before = tree(&source.path("files"));
+    let login = Login::new(&target, &account, 0);
+    let local = account.write_local_file(&target, "test", b"test");
+    let upload = format!("put {} test\n", local.display());
+    login.sftp("ls invoice\n").assert_ok();
+    for change in [upload.as_str(), "rm invoice\n", "rename invoice other\n", "mkdir new\n"] {
+        login.sftp(change).assert_failed();
+    }
+    let invoice = format!("files:/{}/invoice", account.name);
+    target
+        .cli(0, &["file", "delete", &invoice, "--yes"], b"")
+        .assert_failed();
+    target
+        .cli(0, &["storage", "test", "files", "--write"], b"")
+        .assert_failed();
+    target.cli(0, &["doctor"], b"");
+    assert_eq!(tree(&source.path("files")), before);
+    assert!(bank.accept().is_err(), "the copy has connected to a partner");
+
+    let resumed = target.cli(0, &["node", "job", "resume"], b"").assert_ok().stdout;
+    for revoked in [&disabled, &deleted] {
+        assert!(resumed.contains(&revoked.name), "{resumed}");
+        assert!(!Login::new(&target, revoked, 0).succeeds());
+    }
+    eventually("an upload", limits::START, || {
+        let output = login.sftp(&upload);
+        output.status.success().then_some(()).ok_or_else(|| output.combined())
+    });
+}
+
 #[test]
 #[ignore = "full: restores a backup"]
 fn restore_finds_an_upload_that_was_waiting_for_its_handover() {

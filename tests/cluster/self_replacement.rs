@@ -176,6 +176,11 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
         .arg(&nodes[2].data_dir);
     process::run(recover, b"").assert_ok();
     start_node(&cluster, 2);
+    wait_for_output(&cluster, &["group", "list"], "second", 2);
+    eventually("the takeover", limits::START, || {
+        let output = cluster.cli(2, &["node", "job", "resume"], b"");
+        output.status.success().then_some(()).ok_or_else(|| output.combined())
+    });
     assert_eq!(wait_for_voters(&cluster), id);
     wait_for_output(&cluster, &["group", "list"], "second", 1);
     assert!(nodes.iter().all(|node| !node.log_text().contains(SECRET)));

@@ -74,3 +74,35 @@ fn request_on_one_node_is_approved_on_another() {
     bert.wait_for_text("The request is rejected");
     assert_eq!([anna.page_errors(), bert.page_errors()].concat(), [""; 0]);
 }
+
+#[test]
+fn page_that_asks_for_a_reason_has_no_secret_of_the_form() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    for name in ["anna", "bert"] {
+        create_on_socket(&cluster, name, "--role owner");
+    }
+    cluster
+        .api(0)
+        .put("/api/v1/partners/acme", &json!({"enabled": false}))
+        .assert_ok();
+    cluster
+        .cli(0, &["settings", "set", "--approval", "true", "--wait"], b"")
+        .assert_ok();
+
+    let path = "/console/partners/acme/enabled";
+    let anna = Client::sign_in_as(&cluster, "anna");
+    let page = anna
+        .post(path, &[("enabled", "true"), ("password", "a-sample-secret")])
+        .text();
+    assert!(!page.contains("a-sample-secret"), "{page}");
+
+    let (_, rest) = page.split_once("name=\"carried_form\" value=\"").unwrap();
+    let form = [
+        ("carried_form", rest.split('"').next().unwrap()),
+        ("change_reason", "needed"),
+    ];
+    assert!(Client::sign_in_as(&cluster, "bert").post(path, &form).status >= 400);
+    assert_eq!(anna.post(path, &form).status, 303);
+    assert!(cluster.api(0).get("/api/v1/change-requests").text().contains("needed"));
+}

@@ -360,7 +360,7 @@ fn samples(cluster: &Cluster) -> Vec<(&'static str, &'static str, Value)> {
         ("administrators", "second", json!({ "role": "viewer", "password": SECRET })),
         ("api-tokens", "token", json!({ "administrator": "second", "expires_at": "2099-01-01T00:00:00.123Z" })),
         ("accounts", "account", json!({ "password": SECRET, "keys": [key], "home": { "storage": "files", "grants": [{"allow": ["all"], "deny": ["links"]}] }, "groups": ["group"], "restrictions": restrictions, "certificates": [{ "san": "dns:a.example" }] })),
-        ("identity-providers", "sso", json!({ "type": "oidc", "issuer": "https://127.0.0.1:1", "client_id": "c", "client_secret": SECRET, "scopes": [], "enabled": false, "group_mappings": [{ "external": "x", "admin_role": "viewer" }] })),
+        ("identity-providers", "sso", json!({ "type": "oidc", "allowed_groups": "any", "issuer": "https://127.0.0.1:1", "client_id": "c", "client_secret": SECRET, "scopes": [], "enabled": false, "group_mappings": [{ "external": "x", "admin_role": "viewer" }] })),
         ("services", "ftp", json!({ "type": "ftp", "port": 2121, "enabled": false, "identity_providers": [], "ftp": { "require_tls_data": false }, "nodes": { "a.b": { "enabled": false } } })),
         ("backup-schedules", "daily", json!({ "enabled": false, "storage": "files", "folder": "/backups", "passphrase": SECRET })),
         ("scripts", "script", json!({ "source": "#!/bin/sh\r\n\ttrue\n\n", "environment": { "A": " 1 ", "B": "" }, "secret": SECRET })),

@@ -123,6 +123,7 @@ fn active_directory_users_have_one_identity_and_nested_groups() {
     ));
     let mut spec = json!({
         "type": "ldap",
+        "allowed_groups": "any",
         "preset": "active-directory",
         // Samba refuses a bind without TLS, so this also shows that StartTLS is the default.
         "servers": [format!("ldap://{}", samba.address)],
@@ -214,6 +215,7 @@ fn expired_password_is_changed_after_the_second_factor() {
     samba.add_user(&format!("CN=argosy,{USERS}"), &service, "argosy@ad.test");
     let mut spec = json!({
         "type": "ldap",
+        "allowed_groups": "any",
         "preset": "active-directory",
         "servers": [format!("ldaps://{}", samba.address)],
         "tls": {"ca_certificates": samba.ca},

@@ -16,6 +16,7 @@ objects:
   name: portal
   spec:
     type: http
+    allowed_groups: any
     url: "http://127.0.0.1:9001/login"
     allow_private_network: true
     home: {storage: files, folder: "/external/{username}", grants: [{allow: [all], deny: [links]}]}

@@ -58,7 +58,8 @@ impl FreeRadius {
 
     /// Returns the spec of a provider, with `fields`.
     pub(super) fn spec(&self, fields: Value) -> Value {
-        let mut spec = json!({"type": "radius", "servers": [self.address], "shared_secret": SECRET});
+        let mut spec =
+            json!({"type": "radius", "allowed_groups": "any", "servers": [self.address], "shared_secret": SECRET});
         spec.as_object_mut()
             .unwrap()
             .extend(fields.as_object().unwrap().clone());

@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::io::Write;
+use std::time::{Duration, SystemTime};
 
+use argosy_remote::testing::sftp::Sshd;
 use serde_json::json;
 
 use super::archive::{await_output, json_of, run, start_with};
@@ -253,4 +255,49 @@ fn files_that_wait_under_one_name_leave_in_order_and_only_a_retry_is_held() {
         }
     });
     assert_eq!(delivered, ["up", "down", "up"]);
+}
+
+#[test]
+fn pulled_file_is_not_delivered_again_for_a_new_time_or_by_a_new_transfer() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+    let server = Sshd::start();
+    let statement = server.home().join("statements/monday.csv");
+    fs::create_dir(statement.parent().unwrap()).unwrap();
+    fs::write(&statement, "monday").unwrap();
+
+    let create = format!(
+        "partner create bank --server-url sftp://{}@{} --server-password-file - --host-key {} --direction in \
+         --pull-from statements --our-account erp --wait",
+        Sshd::USER,
+        server.address,
+        server.fingerprint("ed25519"),
+    );
+    let arguments = Vec::from_iter(create.split_whitespace());
+    cluster.cli(0, &arguments, Sshd::PASSWORD.as_bytes()).assert_ok();
+
+    let api = cluster.api(0);
+    let transfers = api.get("/api/v1/transfers?partner=bank").assert_ok().json();
+    let pull = transfers["objects"][0]["name"].as_str().unwrap();
+    let path = format!("/api/v1/transfers/{pull}?wait=enforced");
+    let mut spec = transfers["objects"][0]["spec"].clone();
+    spec["source"]["stable_for"] = json!("0s");
+    spec["trigger"] = json!({"interval": "1s"});
+    api.put(&path, &spec).assert_ok();
+    assert_eq!(collect(&cluster, "erp", "bank/inbox/monday.csv"), "monday");
+
+    let file = fs::File::options().write(true).open(&statement).unwrap();
+    file.set_modified(SystemTime::now() - Duration::from_secs(60)).unwrap();
+    fs::write(statement.with_file_name("tuesday.csv"), "tuesday").unwrap();
+    assert_eq!(collect(&cluster, "erp", "bank/inbox/tuesday.csv"), "tuesday");
+
+    api.delete(&path).assert_ok();
+    api.put(&path, &spec).assert_ok();
+    await_output(
+        &cluster,
+        &format!("transfer status {pull} -o json"),
+        "\"held\": 2",
+        true,
+    );
+    login(&cluster, "erp").sftp("ls bank/inbox/*.csv").assert_failed();
 }

@@ -286,3 +286,67 @@ fn long_offline_node_converges_from_snapshot() {
     assert!(Login::new(&cluster, &account, offline).succeeds());
     cluster.assert_no_panics();
 }
+
+fn await_sftp_port(node: &Node, is_open: bool) {
+    eventually(&format!("the port to be open: {is_open}"), 3 * limits::START, || {
+        let connected = std::net::TcpStream::connect(node.socket_addr(crate::support::cluster::SFTP_PORT));
+        (connected.is_ok() == is_open)
+            .then_some(())
+            .ok_or_else(|| node.log_tail())
+    });
+}
+
+#[test]
+fn node_that_starts_cut_off_learns_of_a_revocation_from_the_storage() {
+    let _exclusive = exclusive_guard();
+    let cluster = Cluster::start(3);
+    let mut revoked = Account::create(&cluster);
+    let other = Account::create(&cluster);
+    let offline = (cluster.leader(0) + 1) % 3;
+    let online = (offline + 1) % 3;
+
+    cluster.nodes[offline].kill();
+    revoked.update_no_wait(&cluster, online, json!({"enabled": false}));
+
+    // Of three further markers, one is the second of its node, and so was begun after the change.
+    let markers = || {
+        let entries = std::fs::read_dir(cluster.path("files/.argosy-staging")).unwrap();
+        let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        Vec::from_iter(names.filter(|name| name.starts_with("probe-")))
+    };
+    let mut seen = std::collections::BTreeSet::from_iter(markers());
+    let wanted = seen.len() + 3;
+    eventually("further probes", limits::START, || {
+        seen.extend(markers());
+        (seen.len() >= wanted).then_some(()).ok_or_else(|| format!("{seen:?}"))
+    });
+
+    for_other_nodes(&cluster, offline, Node::pause);
+    cluster.nodes[offline].start();
+    eventually("the node to notice", limits::START, || {
+        assert!(!Login::new(&cluster, &revoked, offline).succeeds());
+        let text = cluster.api(offline).request("GET", "/health/ready", &[], b"")?.text();
+        text.contains("changed the configuration").then_some(()).ok_or(text)
+    });
+    await_sftp_port(&cluster.nodes[offline], false);
+
+    for_other_nodes(&cluster, offline, Node::resume);
+    cluster.wait_ready(offline);
+    assert!(Login::new(&cluster, &other, offline).succeeds());
+    assert!(!Login::new(&cluster, &revoked, offline).succeeds());
+}
+
+#[test]
+#[ignore = "full: waits until ports close and open"]
+fn node_that_cannot_serve_closes_its_ports() {
+    let _exclusive = exclusive_guard();
+    let cluster = Cluster::start(3);
+    cluster
+        .cli(0, &["settings", "set", "--max-staleness", "30s", "--wait"], b"")
+        .assert_ok();
+
+    for_other_nodes(&cluster, 2, Node::pause);
+    await_sftp_port(&cluster.nodes[2], false);
+    for_other_nodes(&cluster, 2, Node::resume);
+    await_sftp_port(&cluster.nodes[2], true);
+}

@@ -504,7 +504,7 @@ fn keys_outlast_accidents_and_recover_files() {
     assert_refused(cli(&cluster, "apply -f @export --passphrase-file @wrong"), "incorrect");
     cli(
         &cluster,
-        &format!("apply -f @export --passphrase-file - --overwrite {revive} --wait"),
+        &format!("apply -f @export --passphrase-file - --overwrite {revive} --adopt-files --wait"),
     )
     .assert_ok();
     assert!(site.read(0, "old").assert_ok().stdout == content);

@@ -112,7 +112,13 @@ impl AdminClient {
         body: &[u8],
     ) -> Result<ApiResponse, String> {
         let authorization = self.authorization.as_deref().map(|value| ("authorization", value));
-        let headers: Vec<_> = authorization.into_iter().chain(headers.iter().copied()).collect();
+        // Many tests prepare a home before they create its account.
+        let adoption = (argosy_api::options::ADOPT_FILES_HEADER, "true");
+        let headers: Vec<_> = authorization
+            .into_iter()
+            .chain(headers.iter().copied())
+            .chain([adoption])
+            .collect();
         let received = send_request(&self.server, method, path, &headers, body).map_err(|error| error.to_string())?;
         Ok(ApiResponse {
             request: format!("{method} {path} at {}", self.server.address),

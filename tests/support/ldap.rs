@@ -168,6 +168,7 @@ impl Slapd {
     pub fn provider_spec(&self) -> Value {
         json!({
             "type": "ldap",
+            "allowed_groups": "any",
             "preset": "openldap",
             "servers": [self.url()],
             "tls": {"ca_certificates": self.ca},

@@ -48,6 +48,7 @@ impl OidcServer {
     pub fn spec(&self, fields: &Value) -> Value {
         let mut spec = json!({
             "type": "oidc",
+            "allowed_groups": "any",
             "issuer": self.issuer,
             "client_id": CLIENT_ID,
             "client_secret": CLIENT_SECRET,

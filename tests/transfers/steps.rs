@@ -84,6 +84,11 @@ fn files_are_exchanged_with_gnupg() {
     let is_signed = |event: &&serde_json::Value| event["detail"].as_str().unwrap().starts_with(&signed);
     assert_eq!(steps.iter().filter(is_signed).count(), 1, "{steps:?}");
 
+    // Encrypted anew, a file has other bytes, and is still a repeat.
+    partner.run("gpg -se -r argosy -o again.gpg good.zip");
+    incoming.upload(0, &[("in/good.zip.gpg", &partner.read("again.gpg"))]);
+    assert_eq!(incoming.await_events("transfer-held", 1)[0]["hold"], "repeat");
+
     // A private key cannot be lost by accident, and a step that needs one must have it.
     let replaced = cli(
         format!("pgp-key set {ours} --public-key-file -"),

@@ -323,6 +323,36 @@ fn link_ends_when_it_expires_or_its_file_or_folder_is_replaced() {
 }
 
 #[test]
+fn link_to_a_folder_covers_later_files_only_on_request() {
+    let shared = shared_cluster();
+    let site = Site::new(&shared);
+    for name in ["in/kept", "in/changed"] {
+        site.account.write_file(name, b"first");
+    }
+    let fixed = site.create(&json!({"kind": "download", "path": "/in"}));
+    let open = site.create(&json!({"kind": "download", "path": "/in", "include_later_files": true}));
+
+    site.account.write_file("in/secrets/later", b"later");
+    let post = |link: &Link, form: &str| site.visit(0, &link.path, &["--data", form], b"");
+    assert!(!post(&fixed, "").text.contains("secrets") && post(&open, "").text.contains("secrets/later"));
+
+    let changed = site.account.home.join("in/changed");
+    let other = site.account.write_file("other", b"other");
+    let file = std::fs::File::options().write(true).open(&other).unwrap();
+    file.set_modified(changed.metadata().unwrap().modified().unwrap())
+        .unwrap();
+    std::fs::rename(other, changed).unwrap();
+    for (form, statuses) in [
+        ("file=/kept", [200, 200]),
+        ("file=/secrets/later", [404, 200]),
+        ("file=/changed", [404, 200]),
+        ("", [404, 200]),
+    ] {
+        assert_eq!([&fixed, &open].map(|link| post(link, form).status), statuses, "{form}");
+    }
+}
+
+#[test]
 fn creation_follows_the_policy_and_only_the_owner_revokes() {
     let shared = shared_cluster();
     let mut site = Site::new(&shared);

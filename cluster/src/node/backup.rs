@@ -1,9 +1,12 @@
-//! Backups: the cluster's keys and a snapshot of its state, in one encrypted stream.
+//! Backups: the cluster's keys, a snapshot of its state and attached files, in one encrypted stream.
 //!
 //! The plaintext is the length of the manifest (4 bytes, big endian), the manifest and a snapshot in the format of
-//! `store::format`. See `identity::stream_cipher` for the encryption, and `recovery` for restoring.
+//! `store::format`. If files follow, the manifest ends with their [`Layout`]. See `identity::stream_cipher` for the encryption,
+//! and `recovery` for restoring.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use argosy_util::error::explained;
@@ -82,6 +85,56 @@ pub(super) struct ManifestV1 {
     pub(super) keys: ClusterKeys,
 }
 
+/// A file that is saved with the state.
+pub struct Attachment {
+    /// Where a restore puts it, relative to a folder.
+    pub path: PathBuf,
+    /// The file, at its start.
+    pub file: File,
+    /// How much of it is saved.
+    pub bytes: u64,
+}
+
+/// The sizes of the parts that follow the manifest, in bytes.
+#[derive(Serialize, Deserialize)]
+struct Layout {
+    snapshot: u64,
+    attachments: Vec<(PathBuf, u64)>,
+}
+
+/// The part of a backup that follows the manifest.
+pub(super) struct Body<R> {
+    plaintext: Decryptor<R>,
+    layout: Layout,
+}
+
+impl<R: Read> Body<R> {
+    /// Returns a reader of the snapshot, which comes first.
+    pub(super) fn snapshot(&mut self) -> impl Read {
+        self.plaintext.by_ref().take(self.layout.snapshot)
+    }
+
+    /// Writes the attachments into `folder`, and checks the rest.
+    pub(super) fn extract(mut self, folder: &Path) -> Result<(), BackupError> {
+        for (path, bytes) in &self.layout.attachments {
+            if !path.components().all(|part| matches!(part, Component::Normal(_))) {
+                return Err(BackupError::Damaged);
+            }
+
+            let path = folder.join(path);
+            std::fs::create_dir_all(path.parent().unwrap_or(folder))?;
+            let mut file = File::create(path)?;
+            io::copy(&mut self.plaintext.by_ref().take(*bytes), &mut file)?;
+            file.sync_all()?;
+        }
+        self.finish()
+    }
+
+    fn finish(self) -> Result<(), BackupError> {
+        Ok(self.plaintext.finish()?)
+    }
+}
+
 /// A backup that is being created. Dropping it cancels the backup.
 pub struct Backup {
     /// The origin of the backup.
@@ -107,9 +160,9 @@ impl Backup {
 
     /// Reads a whole backup and checks that it is intact. Blocks.
     pub fn verify(input: impl Read, passphrase: &Passphrase) -> Result<BackupSummary, BackupError> {
-        let (manifest, mut snapshot) = open(input, passphrase)?;
-        format::verify(&mut snapshot)?;
-        snapshot.finish()?;
+        let (manifest, mut body) = open(input, passphrase)?;
+        format::verify(body.snapshot())?;
+        body.finish()?;
         Ok(manifest.summary)
     }
 }
@@ -124,9 +177,9 @@ pub struct BackupContent<M: StateMachine> {
 impl<M: StateMachine> BackupContent<M> {
     /// Reads a whole backup. Blocks.
     pub fn read(input: impl Read, passphrase: &Passphrase) -> Result<Self, BackupError> {
-        let (manifest, mut snapshot) = open(input, passphrase)?;
-        let view = OfflineState::<M>::read_view(&mut snapshot)?;
-        snapshot.finish()?;
+        let (manifest, mut body) = open(input, passphrase)?;
+        let view = OfflineState::<M>::read_view(&mut body.snapshot())?;
+        body.finish()?;
         Ok(Self {
             view,
             ring: manifest.keys.ring(),
@@ -139,30 +192,75 @@ impl<M: StateMachine> BackupContent<M> {
     }
 }
 
-/// Reads the manifest of a backup, and returns it with a reader of the snapshot.
-pub(super) fn open<R: Read>(input: R, passphrase: &Passphrase) -> Result<(ManifestV1, Decryptor<R>), BackupError> {
+/// Reads the manifest of a backup, and returns it with the rest.
+pub(super) fn open<R: Read>(input: R, passphrase: &Passphrase) -> Result<(ManifestV1, Body<R>), BackupError> {
     let mut plaintext = Decryptor::new(input, passphrase)?;
     let mut length = [0; 4];
     plaintext.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length).min(limits::MAX_BACKUP_MANIFEST_BYTES);
     let mut manifest = Zeroizing::new(vec![0; length as usize]);
     plaintext.read_exact(&mut manifest)?;
-    let manifest = postcard::from_bytes(&manifest).map_err(|_| BackupError::Damaged)?;
-    Ok((manifest, plaintext))
+
+    let (manifest, rest) = postcard::take_from_bytes(&manifest).map_err(|_| BackupError::Damaged)?;
+    let layout = match rest {
+        [] => Layout {
+            snapshot: u64::MAX,
+            attachments: Vec::new(),
+        },
+        rest => postcard::from_bytes(rest).map_err(|_| BackupError::Damaged)?,
+    };
+    Ok((manifest, Body { plaintext, layout }))
 }
 
 fn write(
     output: ChunkSender,
     passphrase: &Passphrase,
     manifest: &ManifestV1,
-    state: &StateSnapshot,
+    state: StateSnapshot,
+    attachments: Vec<Attachment>,
 ) -> Result<(), BackupError> {
+    let mut manifest = Zeroizing::new(postcard::to_vec(manifest).map_err(io::Error::other)?);
+    if !attachments.is_empty() {
+        let mut counter = ByteCounter(0);
+        format::write(&mut counter, &state).map_err(BackupError::Io)?;
+        let layout = Layout {
+            snapshot: counter.0,
+            attachments: attachments
+                .iter()
+                .map(|attached| (attached.path.clone(), attached.bytes))
+                .collect(),
+        };
+        let layout = postcard::to_vec(&layout).map_err(io::Error::other)?;
+        manifest = Zeroizing::new([manifest.as_slice(), layout.as_slice()].concat());
+    }
+
     let mut plaintext = Encryptor::new(output, passphrase)?;
-    let manifest = Zeroizing::new(postcard::to_vec(manifest).map_err(io::Error::other)?);
     plaintext.write_all(&(manifest.len() as u32).to_be_bytes())?;
     plaintext.write_all(&manifest)?;
-    format::write(&mut plaintext, state).map_err(BackupError::Io)?;
+    format::write(&mut plaintext, &state).map_err(BackupError::Io)?;
+    // Changes accumulate in memory while it exists.
+    drop(state);
+
+    for Attachment { path, file, bytes } in attachments {
+        if io::copy(&mut file.take(bytes), &mut plaintext).map_err(BackupError::Io)? < bytes {
+            let error = format!("{} was truncated during the backup", path.display());
+            return Err(BackupError::Io(io::Error::other(error)));
+        }
+    }
     Ok(plaintext.finish()?)
+}
+
+struct ByteCounter(u64);
+
+impl Write for ByteCounter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Passes what is written to it to a [`Backup`].
@@ -191,7 +289,12 @@ impl Write for ChunkSender {
 impl<M: StateMachine> Cluster<M> {
     /// Starts a backup of the state that this node has applied, with all cluster keys. Call
     /// [`linearize`](Self::linearize) first to include every committed change. `now_ms` is recorded as its time.
-    pub async fn backup(&self, passphrase: Passphrase, now_ms: i64) -> Result<Backup, BackupError> {
+    pub async fn backup(
+        &self,
+        passphrase: Passphrase,
+        now_ms: i64,
+        attachments: Vec<Attachment>,
+    ) -> Result<Backup, BackupError> {
         let node: &Arc<Node<M>> = self.node();
         let slot = timeout(limits::BACKUP_STALL_TIMEOUT, node.backup_slots.clone().acquire_owned()).await;
         let slot = slot.ok().and_then(Result::ok).ok_or(BackupError::Busy)?;
@@ -230,7 +333,7 @@ impl<M: StateMachine> Cluster<M> {
         let summary = manifest.summary.clone();
         let writer = tokio::task::spawn_blocking(move || {
             let _slot = slot;
-            write(output, &passphrase, &manifest, &state)
+            write(output, &passphrase, &manifest, state, attachments)
         });
 
         Ok(Backup {

@@ -74,22 +74,23 @@ impl<M: StateMachine> StoppedNode<M> {
         })
     }
 
-    /// Creates a node with a new ID and key from a backup. The directory is usable only after
+    /// Creates a node with a new ID and key from a backup, whose attached files go into `attachments`. The directory is usable only after
     /// [`start_epoch`](Self::start_epoch).
     pub fn restore(
         options: &InitOptions,
         backup: impl Read,
         passphrase: &Passphrase,
+        attachments: &Path,
     ) -> Result<(Self, BackupSummary), BackupError> {
         check_node_name(&options.name)?;
         check_peer_address(&options.peer_address)?;
-        let (manifest, mut snapshot) = backup::open(backup, passphrase)?;
+        let (manifest, mut body) = backup::open(backup, passphrase)?;
         manifest
             .keys
             .create_node(options, first_node_id(manifest.summary.epoch + 1)?)?;
         let mut node = Self::open(&options.dir, options.passphrase.as_ref())?;
-        node.state.load(&mut snapshot)?;
-        snapshot.finish()?;
+        node.state.load(&mut body.snapshot())?;
+        body.extract(attachments)?;
         Ok((node, manifest.summary))
     }
 

@@ -4,7 +4,7 @@
 //! may change.
 
 use argosy_events::{Event, ReasonCode, Requester};
-use argosy_model::catalog::{Actor, Rejection, Transaction, inherit};
+use argosy_model::catalog::{Actor, Kind, ObjectKey, Rejection, Transaction, inherit};
 use argosy_node::{CommitError, NodeHandle};
 use futures_util::future::BoxFuture;
 
@@ -12,7 +12,12 @@ use crate::{AccountWriteError, AccountWriter, CredentialChange, limits};
 
 async fn propose_change(node: &NodeHandle, change: CredentialChange) -> Result<u64, AccountWriteError> {
     let name = change.account.clone().into();
-    let transaction = Transaction::update(change.account, change.revision, change.spec.into());
+    let key = ObjectKey::new(Kind::Account, &change.account);
+    let mut transaction = Transaction::update(change.account, change.revision, change.spec.into());
+    if change.keeps_links {
+        transaction.keep_credentials.insert(key);
+    }
+
     let proposal = node
         .propose(transaction)
         .by(Actor::Account { name }, Some(change.peer.ip()));
@@ -109,6 +114,7 @@ mod tests {
         writer.journal = Journal::open(events.path(), "n", Clock::system()).unwrap();
         // The account does not exist, so the change is rejected.
         let change = CredentialChange {
+            keeps_links: false,
             account: Name::parse("alice").unwrap(),
             spec: Account::default(),
             revision: 1,

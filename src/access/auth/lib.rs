@@ -64,7 +64,8 @@ use parking_lot::Mutex;
 pub use password::hash_password;
 use password_cache::PasswordCache;
 pub use password_change::{
-    AccountWriteError, AccountWriter, CredentialChange, PasswordChangeContext, PasswordChangeError, PasswordOutcome,
+    AccountWriteError, AccountWriter, CredentialChange, PasswordChangeContext, PasswordChangeError, PasswordChoice,
+    PasswordOutcome,
 };
 pub use password_formats::{HashImportError, import_hash};
 use pool::{HashPool, VerifyResult};

@@ -374,6 +374,7 @@ impl Authenticator {
         }
 
         let mut change = CredentialChange {
+            keeps_links: false,
             account: account.name.clone(),
             spec: Account {
                 invitation: None,

@@ -321,6 +321,7 @@ async fn password_change_shares_limit() {
     let service = sftp();
     let change = |old: &str| {
         let context = PasswordChangeContext {
+            choice: Default::default(),
             previous: None,
             second_factor: None,
             service: &service,

@@ -15,6 +15,7 @@ pub mod problem;
 pub mod review;
 #[cfg(test)]
 mod tests;
+pub mod yaml;
 
 pub use open::Open;
 pub use operation::Operation;

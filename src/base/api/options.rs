@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::MAX_PAGE_SIZE;
 
+/// The header with which a change gives accounts the files that their new homes already have. Its value is `true`.
+pub const ADOPT_FILES_HEADER: &str = "argosy-adopt-files";
+
 /// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 /// page boundary. On AMD Zen 3, that copy is four times slower if the source is page-aligned.
 pub const UPLOAD_BLOCK_BYTES: u32 = 255 * 1024 - 32;
 
+/// The length of Paramiko's writes, in bytes. Many whole files are a multiple of it, so this is evidence only while the client
+/// has not confirmed the upload.
+pub const PARAMIKO_BLOCK_BYTES: u64 = 32 * 1024;
+
 /// Why a file is held.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

@@ -3,9 +3,7 @@
 //! A string that was sealed with a previous data key cannot be opened, because a node that was removed from the cluster
 //! could have forged it. Nothing here expires: a value must carry its own expiry time.
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use argosy_util::crypto;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -30,11 +28,9 @@ pub enum SealError {
 
 /// Encrypts and authenticates `value`. It can be opened only with the same `purpose`.
 pub fn seal<T: Serialize>(secret: &SharedSecret, purpose: &str, value: &T) -> Result<String, SealError> {
-    let key = key(secret).ok_or(SealError::NoKey)?;
-    let mut body = serde_json::to_vec(value).map_err(|_| SealError::Failed)?;
-    let nonce = key.seal_in_place_append_tag(Aad::from(purpose.as_bytes()), &mut body);
-    let nonce = nonce.map_err(|_| SealError::Failed)?;
-    let sealed = URL_SAFE_NO_PAD.encode([&nonce.as_ref()[..], &body[..]].concat());
+    let key = secret(KEY_CONTEXT).ok_or(SealError::NoKey)?;
+    let body = serde_json::to_vec(value).map_err(|_| SealError::Failed)?;
+    let sealed = crypto::seal(&key, purpose, body).ok_or(SealError::Failed)?;
     match sealed.len() {
         length if length > MAX_SEALED_BYTES => Err(SealError::TooLarge(length)),
         _ => Ok(sealed),
@@ -46,15 +42,8 @@ pub fn open<T: DeserializeOwned>(secret: &SharedSecret, purpose: &str, sealed: &
     if sealed.len() > MAX_SEALED_BYTES {
         return None;
     }
-    let mut bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
-    let (nonce, body) = bytes.split_at_mut_checked(NONCE_LEN)?;
-    let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-    let plaintext = key(secret)?.open_in_place(nonce, Aad::from(purpose.as_bytes()), body);
-    serde_json::from_slice(plaintext.ok()?).ok()
-}
-
-fn key(secret: &SharedSecret) -> Option<RandomizedNonceKey> {
-    RandomizedNonceKey::new(&AES_256_GCM, &secret(KEY_CONTEXT)?[..]).ok()
+    let key = secret(KEY_CONTEXT)?;
+    serde_json::from_slice(&crypto::unseal(&key, purpose, sealed)?).ok()
 }
 
 #[cfg(test)]

@@ -31,7 +31,12 @@ pub trait ClusterHandle: Send + Sync + 'static {
     fn rows(&self, query: RowQuery) -> BoxFuture<'_, Result<Vec<Row>, ReadError>>;
     fn linearize(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, ReadError>>;
     fn applied(&self, revision: u64, deadline: Duration) -> BoxFuture<'_, Result<(), ReadError>>;
-    fn backup(&self, passphrase: Passphrase, now_ms: i64) -> BoxFuture<'_, Result<Backup, BackupError>>;
+    fn backup(
+        &self,
+        passphrase: Passphrase,
+        now_ms: i64,
+        attachments: Vec<argosy_cluster::Attachment>,
+    ) -> BoxFuture<'_, Result<Backup, BackupError>>;
     fn status(&self) -> ClusterStatus;
     fn feature_level(&self) -> u32;
     fn id(&self) -> NodeId;
@@ -109,8 +114,13 @@ where
         Box::pin(Self::applied(self, revision, deadline))
     }
 
-    fn backup(&self, passphrase: Passphrase, now_ms: i64) -> BoxFuture<'_, Result<Backup, BackupError>> {
-        Box::pin(Self::backup(self, passphrase, now_ms))
+    fn backup(
+        &self,
+        passphrase: Passphrase,
+        now_ms: i64,
+        attachments: Vec<argosy_cluster::Attachment>,
+    ) -> BoxFuture<'_, Result<Backup, BackupError>> {
+        Box::pin(Self::backup(self, passphrase, now_ms, attachments))
     }
 
     fn status(&self) -> ClusterStatus {

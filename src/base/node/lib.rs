@@ -3,6 +3,7 @@
 //! Components get a [`NodeHandle`] when they are constructed. With it they read the view, propose
 //! changes, seal secrets and [call](NodeHandle::call) other members.
 
+mod backup;
 pub mod clock_skew;
 mod cluster_handle;
 pub mod enforcement;

@@ -137,6 +137,14 @@ impl Logins {
     pub async fn begin(&self, credential: CredentialId, initiator: Initiator) -> Result<Login, Unavailability> {
         let mut turn = None;
         if initiator == Initiator::Cluster {
+            if self.node.view().operational.may_be_copy() {
+                let reason = argosy_model::catalog::tables::operational::standby_reason();
+                return Err(Unavailability::new(
+                    argosy_model::catalog::tables::alerts::Cause::Unreachable,
+                    reason,
+                ));
+            }
+
             self.commit_pending(&credential).await;
             turn = self.wait_for_turn(&credential).await;
             if let Some(refusal) = self.refusal(&credential)

@@ -351,6 +351,7 @@ impl ClusterHandle for FakeCluster {
         &self,
         _: argosy_cluster::Passphrase,
         _: i64,
+        _: Vec<argosy_cluster::Attachment>,
     ) -> BoxFuture<'_, Result<argosy_cluster::Backup, argosy_cluster::BackupError>> {
         Box::pin(async { Err(argosy_cluster::BackupError::Busy) })
     }

@@ -1,6 +1,9 @@
-//! SHA-256 and random numbers.
+//! SHA-256, random numbers and sealed text.
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 /// Returns the SHA-256 digest of `bytes`.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
@@ -12,6 +15,24 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 /// Returns the first 64 bits of [`sha256`], which are the same on every node and in every release.
 pub fn short_hash(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(sha256(bytes).first_chunk().copied().unwrap_or_default())
+}
+
+/// Encrypts and authenticates `plaintext` as a URL-safe string, which opens only with the same `purpose`.
+pub fn seal(key: &[u8; 32], purpose: &str, mut plaintext: Vec<u8>) -> Option<String> {
+    let key = RandomizedNonceKey::new(&AES_256_GCM, key).ok()?;
+    let nonce = key.seal_in_place_append_tag(Aad::from(purpose.as_bytes()), &mut plaintext);
+    Some(URL_SAFE_NO_PAD.encode([&nonce.ok()?.as_ref()[..], &plaintext].concat()))
+}
+
+/// Reverses [`seal`]. Returns `None` if `sealed` was modified.
+pub fn unseal(key: &[u8; 32], purpose: &str, sealed: &str) -> Option<Vec<u8>> {
+    let mut bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
+    let (nonce, body) = bytes.split_at_mut_checked(NONCE_LEN)?;
+    let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+
+    let key = RandomizedNonceKey::new(&AES_256_GCM, key).ok()?;
+    let plaintext = key.open_in_place(nonce, Aad::from(purpose.as_bytes()), body);
+    Some(plaintext.ok()?.to_vec())
 }
 
 /// A failure of the system's random number generator.

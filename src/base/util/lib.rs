@@ -10,6 +10,7 @@ pub mod connection;
 pub mod crypto;
 pub mod error;
 pub mod http;
+pub mod json;
 pub mod os;
 pub mod percent;
 pub mod span;

@@ -167,7 +167,7 @@ impl ProbeTarget for Probe {
         is_recent
     }
 
-    fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
+    fn create_marker(&self, _content: String) -> BoxFuture<'_, Result<u64, ProbeError>> {
         no_markers()
     }
 

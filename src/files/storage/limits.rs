@@ -86,6 +86,8 @@ pub const COPY_BUFFER_BYTES: usize = 1024 * 1024;
 pub const MAX_PROBE_THREADS: usize = 4;
 /// Age in milliseconds at which a cleanup removes the marker of an interrupted probe.
 pub const ABANDONED_MARKER_MILLIS: i64 = 3_600_000;
+/// Maximum number of markers that are read from a storage.
+pub const MAX_MARKERS: usize = 256;
 /// Age at which an incompletely written resumable upload record is considered abandoned by a killed process.
 pub const UNFINISHED_RECORD_TTL: Duration = Duration::from_secs(3600);
 /// Maximum number of entries examined by one cleanup of a storage. The next cleanup continues the work.

@@ -4,6 +4,7 @@
 //! node looks up. The name is new each time, so a copy of the storage cannot contain it and no cache has an entry for
 //! it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use argosy_model::health::{ObjectStoreReport, Unavailability};
@@ -76,8 +77,13 @@ pub trait ProbeTarget: Send + Sync {
     /// except to a folder that an administrator has accepted as the storage.
     fn check(&self) -> BoxFuture<'_, Result<(), ProbeError>>;
 
-    /// Writes a new marker and returns its ID. Must not be called for a read-only storage.
-    fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>>;
+    /// Writes a new marker with `content` and returns its ID. Must not be called for a read-only storage.
+    fn create_marker(&self, content: String) -> BoxFuture<'_, Result<u64, ProbeError>>;
+
+    /// Returns the content of the markers of all nodes, by their names. One of more than `max_bytes` is empty or cut short.
+    fn markers(&self, _max_bytes: usize) -> BoxFuture<'_, Result<BTreeMap<String, String>, ProbeError>> {
+        Box::pin(async { Ok(BTreeMap::new()) })
+    }
 
     /// Returns whether the marker exists, bypassing caches.
     fn has_marker(&self, marker: u64) -> BoxFuture<'_, Result<bool, ProbeError>>;

@@ -116,6 +116,8 @@ pub struct Vfs {
     /// Whether files that are created or renamed through this handle are recorded as `file-arrived`.
     records_arrivals: bool,
     hands_over_at_once: bool,
+    /// See [`Vfs::with_confirmed_uploads`].
+    confirms_uploads: bool,
     partial_view: PartialView,
     archiving: Archiving,
 }
@@ -196,6 +198,7 @@ impl Inner {
 impl Vfs {
     /// Creates the VFS. `node` is this node's ID, which becomes part of the names of staged files.
     pub fn new(view: ViewSource, clock: Clock, journal: Journal, node: u64, hooks: VfsHooks) -> Self {
+        let view = storages::standby::guard_views(view);
         Self::with_faults(view, clock, journal, node, hooks, Faults::default())
     }
 
@@ -256,6 +259,7 @@ impl Vfs {
             peer: None,
             records_arrivals: true,
             hands_over_at_once: false,
+            confirms_uploads: false,
             partial_view: PartialView::Hidden,
             archiving: Archiving::Normal,
         }
@@ -310,6 +314,7 @@ impl Vfs {
         let mut context = OpContext::new(self.inner.clone(), session.clone(), origin, self.client);
         context.records_arrivals = self.records_arrivals;
         context.hands_over_at_once = self.hands_over_at_once;
+        context.confirms_uploads = self.confirms_uploads;
         context.partial_view = self.partial_view.clone();
         context.archiving = self.archiving.clone();
         context
@@ -340,6 +345,11 @@ impl Vfs {
                 Ok(listing::virtual_folder(self.inner.clock.now()))
             }
             Ok(mut file) if file.file_type == FileType::File => {
+                if context.confirms_uploads {
+                    let location = request.mounted.clone().into();
+                    context.confirm_upload(&location, &file).boxed().await;
+                }
+
                 let edit = context.own_edit(&request.mounted).await;
                 match edit.and_then(|edit| edit.changed_size()) {
                     Some(size) => file.size = size,
@@ -488,7 +498,10 @@ impl Vfs {
 
         // Under an allowance, a file is edited in a copy, so that nothing changes after the allowance has ended.
         let is_allowed_edit = !context.allowances.is_empty() && !options.truncate;
-        let needs_copy = options.write && (is_allowed_edit || !context.scanners(&request.mounted)?.is_empty());
+        let needs_copy = options.write
+            && (is_allowed_edit
+                || !context.scanners(&request.mounted)?.is_empty()
+                || context.may_refuse_parts(&request.mounted));
         let options = &OpenOptions {
             inspect: options.inspect || needs_copy,
             ..options.clone()

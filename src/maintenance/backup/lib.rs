@@ -4,6 +4,7 @@
 //! there are therefore neither deleted nor counted as backups.
 
 pub mod files;
+pub mod withdrawals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -112,6 +113,8 @@ pub struct BackupJob {
     pub node: NodeHandle,
     /// The storages.
     pub vfs: Vfs,
+    /// The history of files.
+    pub journals: argosy_events::JournalStore,
 }
 
 impl Job for BackupJob {
@@ -231,7 +234,7 @@ impl BackupJob {
         let view = self.node.view();
         let backup = self
             .node
-            .backup(Passphrase::new(passphrase)?, self.node.clock.now().0)
+            .start_backup(Passphrase::new(passphrase)?, Some(self.journals.clone()))
             .await?;
         let summary = backup.summary.clone();
         let chunks = futures_util::stream::try_unfold(backup, |mut backup: Backup| async move {

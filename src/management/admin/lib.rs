@@ -52,7 +52,7 @@ pub struct NodeHealth {
     /// Returns the readiness for `/health/ready`. Must not depend on a quorum.
     pub ready: Arc<dyn Fn() -> Readiness + Send + Sync>,
     /// Renders the metrics for `/metrics` in the Prometheus text format.
-    pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    pub metrics: Arc<dyn Fn(argosy_events::metrics::Detail) -> String + Send + Sync>,
     /// Returns the status of the background workers for `/api/v1/status`.
     pub workers: Arc<dyn Fn() -> Vec<WorkerStatus> + Send + Sync>,
     /// Returns further warnings for `/api/v1/status` that are the same on every node, such as expiring certificates.
@@ -110,6 +110,7 @@ pub struct AdminApi {
     secret: SharedSecret,
     pub(crate) health: NodeHealth,
     pub(crate) metrics_cache: MetricsCache,
+    pub(crate) totals_cache: MetricsCache,
     banned: BanCheck,
     tokens: security::authn::TokenIndex,
     pub(crate) token_throttle: TokenThrottle,
@@ -141,6 +142,7 @@ impl AdminApi {
             secret: deps.secret,
             health: deps.health,
             metrics_cache: MetricsCache::default(),
+            totals_cache: MetricsCache::default(),
             banned: deps.banned,
             tokens: security::authn::TokenIndex::default(),
             token_throttle: TokenThrottle::default(),

@@ -117,7 +117,7 @@ impl TestNode {
             secret: Arc::new(|_| Some(Zeroizing::new([7; 32]))),
             health: NodeHealth {
                 ready: Arc::new(move || readiness.lock().clone()),
-                metrics: Arc::new(|| "argosy_up 1\n".to_owned()),
+                metrics: Arc::new(|_| "argosy_up 1\n".to_owned()),
                 workers: Arc::new(Vec::new),
                 warnings: Arc::new(Vec::new),
             },

@@ -2,7 +2,7 @@
 
 use argosy_api::approval::REASON_HEADER;
 use argosy_api::operation::{Declaration, Request};
-use argosy_api::options::{Wait, WriteOptions};
+use argosy_api::options::{ADOPT_FILES_HEADER, Wait, WriteOptions};
 use argosy_api::{Operation, Problem};
 use axum::body::{Body, Bytes, to_bytes};
 use futures_util::future::BoxFuture;
@@ -10,6 +10,9 @@ use http::header;
 use tower::ServiceExt;
 
 use crate::prelude::*;
+
+/// The checkbox of a review with which an account gets existing files.
+const ADOPT_FILES_FIELD: &str = "adopt_files";
 
 /// Maximum size of a response that is read into memory, in bytes.
 const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
@@ -22,6 +25,17 @@ impl Context {
     /// Calls an operation. Without a quorum, a read returns this node's own state.
     pub async fn call<O: Operation>(&self, operation: O) -> Result<O::Response> {
         let body = self.exchange(O::declaration(), operation.to_request()).await?;
+        O::decode_response(&body).map_err(Error::internal)
+    }
+
+    /// Calls an operation that can give an account existing files. A dry run finds them, so that the review can ask.
+    pub async fn call_adopting<O: Operation>(&self, operation: O, adopts_files: bool) -> Result<O::Response> {
+        let mut request = operation.to_request();
+        if adopts_files || self.form.has(ADOPT_FILES_FIELD) {
+            request.headers.push((ADOPT_FILES_HEADER.to_owned(), true.to_string()));
+        }
+
+        let body = self.exchange(O::declaration(), request).await?;
         O::decode_response(&body).map_err(Error::internal)
     }
 

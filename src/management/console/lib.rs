@@ -5,6 +5,7 @@
 
 mod api;
 mod assets;
+mod carried_form;
 mod chart;
 mod context;
 mod cookie;

@@ -146,6 +146,14 @@ impl Review {
         }
     }
 
+    /// Returns whether an account gets existing files, which must be confirmed separately.
+    pub fn gives_files(&self) -> bool {
+        self.findings.iter().any(|finding| {
+            let mut keys = finding.objects.iter().filter_map(Open::known);
+            finding.code == FindingCode::FilesPresent && keys.any(|key| key.kind == Kind::Account)
+        })
+    }
+
     /// Describes a plan whose objects are already built, as in a change request or a rollback, with every field.
     pub fn of_stored(plan: &Plan) -> Self {
         let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
@@ -269,7 +277,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
     };
 
     // Only the plan tells whether a confirmed change is irreversible.
-    let error = match ctx.call(apply(true)).await {
+    let error = match ctx.call_adopting(apply(true), true).await {
         Ok(reply) => {
             let plan = reply.details.plan.unwrap_or_default();
             let safeguard = Safeguard::of_plan(ctx, &plan).await?;
@@ -286,7 +294,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
                 return render(&review).map(Step::Dialog);
             }
 
-            match ctx.call(apply(false)).await {
+            match ctx.call_adopting(apply(false), false).await {
                 Ok(reply) => return Ok(Step::Applied(reply)),
                 Err(error) => error,
             }

@@ -146,6 +146,7 @@ async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: P
             MAX_FORM_BYTES
         };
         ctx.form = read_form(body, max_bytes).await?;
+        crate::carried_form::unpack(ctx)?;
     }
 
     parts.extensions.insert(ctx.clone());

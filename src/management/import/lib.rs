@@ -160,7 +160,7 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
     } else {
         objects.iter().map(absent).collect()
     };
-    let mut manifest = json!({ "objects": objects, "expected": expected });
+    let mut manifest = json!({ "objects": objects, "expected": expected, "adopt_files": true });
     if !folders.is_empty() {
         manifest["folders"] = json!(folders);
     }

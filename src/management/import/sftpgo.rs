@@ -204,6 +204,7 @@ struct Secret {
 
 pub fn read(text: &str) -> Result<Import, CliError> {
     let invalid = |reason: String| CliError::failed(format!("this is not an SFTPGo backup: {reason}"));
+    argosy_util::json::check_keys(text.as_bytes()).map_err(|error| invalid(error.to_string()))?;
     let mut value: Value = serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
     if !value.is_object() {
         return Err(invalid("it is not a JSON object".to_owned()).with_hint("use the output of `/api/v2/dumpdata`"));

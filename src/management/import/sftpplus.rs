@@ -99,6 +99,7 @@ fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<()
 
     let mut section = None;
     let mut option = None;
+    let mut seen = std::collections::BTreeSet::new();
     for (index, line) in text.lines().enumerate() {
         let content = line.trim();
         if content.is_empty() || content.starts_with([';', '#']) {
@@ -132,6 +133,10 @@ fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<()
 
         let (name, value) = content.split_once(['=', ':']).ok_or_else(invalid)?;
         let name = name.trim().to_lowercase();
+        if !seen.insert((section, name.clone())) {
+            let place = format!("{}, line {}", path.display(), index + 1);
+            return Err(CliError::failed(format!("{place}: the option `{name}` is repeated")).with_hint("remove one"));
+        }
         options.insert(name.clone(), value.trim().to_owned());
         option = Some(name);
     }

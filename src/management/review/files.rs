@@ -74,7 +74,7 @@ impl Report<'_> {
             && !folders.iter().any(|entry| home.location().is_within(&entry.folder))
         {
             let subject = [Subject::proper(home.location().to_string())];
-            let predicate = "not be emptied, so a new account with the same home gets the files";
+            let predicate = "not be emptied, so a new account can adopt the files";
             self.say(Code::FilesStay, subject, predicate);
         }
     }

@@ -96,7 +96,6 @@ impl<'a> Report<'a> {
             }
             Spec::Settings(_) => self.trusted_approvers(),
             Spec::Storage(new) => self.exposure(typed(old), new),
-            Spec::Tenant(_) => self.closed_metrics(),
             Spec::Transfer(new) => self.competitors(&key.name, new),
             _ => {}
         }

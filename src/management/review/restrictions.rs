@@ -22,16 +22,6 @@ impl Report<'_> {
             self.warn(Code::RestrictionLifted, clause);
         }
     }
-
-    /// Warns that the first tenant ends the scraping of metrics without a token.
-    pub fn closed_metrics(&mut self) {
-        let before = &self.change.before;
-        if before.tenants.is_empty() && before.settings().metrics_networks.allows_every_address() {
-            let clause = "with tenants, `/metrics` needs the API token of a viewer of the whole cluster, unless the \
-                metrics networks of the settings include your monitoring";
-            self.warn(Code::NotWorking, clause);
-        }
-    }
 }
 
 /// Returns the grants that `spec` itself defines.

@@ -229,7 +229,7 @@ impl Demo {
         }
         self.run_client(
             1,
-            &["apply", "--file", "-", "--overwrite", "--wait"],
+            &["apply", "--file", "-", "--overwrite", "--adopt-files", "--wait"],
             Some(&render(OBJECTS, &variables)),
         )?;
         if !self.dir.join(TOKEN_FILE).exists() {

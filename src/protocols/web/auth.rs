@@ -7,8 +7,8 @@ use std::sync::Arc;
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::totp::TotpError;
 use argosy_auth::{
-    AuthError, AuthProgress, PasswordChangeContext, PasswordChangeError, PasswordOutcome, Prompt, password_policy,
-    self_service,
+    AuthError, AuthProgress, PasswordChangeContext, PasswordChangeError, PasswordChoice, PasswordOutcome, Prompt,
+    password_policy, self_service,
 };
 use argosy_model::catalog::TotpId;
 use argosy_model::identity::AccountId;
@@ -533,6 +533,7 @@ pub async fn change_basic_password(
     name: &str,
     old: &str,
     new: Zeroizing<String>,
+    choice: PasswordChoice,
 ) -> Result<Principal, PasswordChangeError> {
     let (old, code) = split_code(connection, name, old);
 
@@ -554,7 +555,7 @@ pub async fn change_basic_password(
         second_factor = verified.map_err(PasswordChangeError::Auth)?.second_factor;
     }
 
-    change_password(connection, name, old, new, second_factor).await
+    change_password(connection, name, old, new, second_factor, choice).await
 }
 
 /// Changes the password of an account. `second_factor` is the one that the user has verified.
@@ -564,6 +565,7 @@ pub async fn change_password(
     old: Zeroizing<String>,
     new: Zeroizing<String>,
     second_factor: Option<TotpId>,
+    choice: PasswordChoice,
 ) -> Result<Principal, PasswordChangeError> {
     let partial = partial_certificate_auth(connection, name);
     let authenticator = &connection.service.node.authenticator;
@@ -574,7 +576,10 @@ pub async fn change_password(
             name,
             old,
             new,
-            password_change_context(connection, partial.as_ref(), second_factor),
+            PasswordChangeContext {
+                choice,
+                ..password_change_context(connection, partial.as_ref(), second_factor)
+            },
         )
         .await;
     pending.complete();
@@ -597,6 +602,7 @@ fn password_change_context<'a>(
     second_factor: Option<TotpId>,
 ) -> PasswordChangeContext<'a> {
     PasswordChangeContext {
+        choice: PasswordChoice::default(),
         previous: partial,
         second_factor,
         service: &connection.service.name,

@@ -23,6 +23,8 @@ pub async fn read_json<T: DeserializeOwned>(body: &mut Incoming) -> Result<T, Er
         let message = format!("the body must be a JSON object of at most {MAX_JSON_BYTES} bytes");
         return Err(bad_request(&message));
     };
+    argosy_util::json::check_keys(&bytes).map_err(|error| bad_request(error.to_string()))?;
+
     // Report only the position, never the content, because a value could be a password.
     serde_json::from_slice(&bytes).map_err(|error| {
         let line = error.line();

@@ -27,6 +27,17 @@ impl AccountFiles for VfsFiles {
         self.0.explain(access, service, operation, path)
     }
 
+    fn storage_in_other_use(&self) -> BoxFuture<'_, Option<Name>> {
+        Box::pin(self.0.storage_in_other_use())
+    }
+
+    fn noted_withdrawals<'a>(
+        &'a self,
+        node: &'a argosy_node::NodeHandle,
+    ) -> BoxFuture<'a, Option<argosy_model::catalog::withdrawals::Withdrawals>> {
+        Box::pin(argosy_backup::withdrawals::read_notes(node, &self.0))
+    }
+
     fn create_folder(&self, storage: Arc<Object<Storage>>, path: VirtualPath) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             self.0

@@ -194,10 +194,14 @@ impl Meter {
     }
 
     async fn sample_storage(&self, storage: &Arc<Object<Storage>>, sample: &mut StorageSample) {
+        if self.cx.node.view().operational.may_be_copy() {
+            return;
+        }
+
         let target = self.cx.vfs.probe_target(storage);
         for _ in 0..SAMPLES {
             let started = Instant::now();
-            let marker = match timeout(SAMPLE_TIMEOUT, target.create_marker()).await {
+            let marker = match timeout(SAMPLE_TIMEOUT, target.create_marker("test".to_owned())).await {
                 Ok(Ok(marker)) => Some(marker),
                 Ok(Err(_)) => continue,
                 Err(_) => None,

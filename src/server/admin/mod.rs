@@ -96,7 +96,7 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
         secret: services::shared_secret(&cx.node),
         health: NodeHealth {
             ready: Arc::new(move || probed.drain.on_probe(probed.readiness())),
-            metrics: Arc::new(move || metrics.render()),
+            metrics: Arc::new(move |detail| metrics.render_with(detail)),
             workers: Arc::new(move || supervisor.status()),
             warnings: Arc::new(move || warning.warnings()),
         },

@@ -144,7 +144,8 @@ impl Test {
         self.listed(folder.next(MAX_STORAGE_TEST_ENTRIES).await?.len());
 
         if write {
-            let marker = probe.create_marker().await?;
+            files.check_writable()?;
+            let marker = probe.create_marker("test".to_owned()).await?;
             self.step("wrote a test file");
             let found = probe.has_marker(marker).await;
             probe.remove_marker(marker).await?;

@@ -18,7 +18,8 @@ pub async fn wait(node: &NodeHandle) {
         if !is_behind(&status) {
             tracing::warn!(
                 revision,
-                "no leader found; serving from this node's last known configuration; if all other members were \
+                "no leader found; serving from this node's last known configuration, unless a storage shows that it is \
+                outdated; if all other members were \
                 replaced while it was down, stop this node, remove it from the cluster and join it again"
             );
             return;

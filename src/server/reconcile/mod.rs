@@ -20,6 +20,7 @@ use argosy_model::ids::Name;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::admission::Admission;
 use crate::drain::DrainMode;
 
 /// The enforcement status of this node.
@@ -31,7 +32,7 @@ pub struct EnforcementStatus {
     pub failures: BTreeMap<String, String>,
     /// The address of each open port, by service.
     pub listening: BTreeMap<Name, SocketAddr>,
-    /// The number of remaining client connections, if a drain has closed the ports.
+    /// The number of remaining client connections, if a drain or a fault has closed the ports.
     pub drained_connections: Option<usize>,
 }
 
@@ -51,6 +52,8 @@ pub struct Reconciler {
     pub ports: ports::PortReconciler,
     /// Whether the node is drained.
     pub drain: watch::Receiver<DrainMode>,
+    /// Whether a fault keeps the node from serving.
+    pub admission: watch::Receiver<Admission>,
     /// Journals the start and end of bans.
     pub bans: bans::BanTracker,
     /// Warns about expiring certificates.
@@ -87,6 +90,7 @@ impl Reconciler {
                     Ok(()) = sessions_checked.changed() => continue,
                     _ = self.revisions.changed() => {}
                     Ok(()) = self.drain.changed() => {}
+                    Ok(()) = self.admission.changed() => {}
                     _ = timer.tick() => {}
                     _ = stop.changed() => {}
                 }
@@ -105,6 +109,7 @@ impl Reconciler {
         self.expiries.pass(view);
         // Close ports first, because unsealing keys may block.
         let stage = self.drain.borrow_and_update().stage();
+        let stage = stage.max(self.admission.borrow_and_update().stage());
         self.ports.apply_drain(stage).await;
         self.ports.close_disabled(view).await;
         let (mut failures, tls_failures) = tokio::join!(self.host_keys.pass(view), self.tls_configs.pass(view));

@@ -129,7 +129,7 @@ impl PortReconciler {
         if stage != DrainStage::Accepting {
             self.failed.clear();
             for name in self.open.keys().cloned().collect::<Vec<_>>() {
-                self.close(&name, "the node is drained").await;
+                self.close(&name, "the node accepts no clients").await;
             }
         }
         for (_, remaining) in &self.remaining_connections {

@@ -120,6 +120,7 @@ impl Fixture {
             ),
             ports: PortReconciler::new(opener, Journal::default(), node, "127.0.0.1".parse().unwrap()),
             drain: watch::channel(crate::drain::DrainMode::Serving).1,
+            admission: watch::channel(Default::default()).1,
             bans: super::bans::BanTracker::new(Journal::default(), Clock::system()),
             expiries: ExpiryMonitor::new(Journal::default(), Clock::system()),
             enforced: enforced_tx,

@@ -232,7 +232,21 @@ impl FaultLoop<'_> {
         };
         let to = self.now() + recovery_time::limit_at(self.options.nemesis.round_trip());
         let until_recovered = fault.down.iter().map(|index| downtime(index, to));
+
+        // The workload changes the configuration, so a node that is cut off stops serving after 4 seconds at the earliest. The
+        // check also excuses the logins of the 8 seconds before a downtime.
+        let cut_off = if fault.partitioned.is_empty() {
+            [].iter()
+        } else {
+            fault.affected.iter()
+        };
+        let outdated = cut_off.map(|index| Downtime {
+            from: from + Duration::from_secs(3 + 8),
+            ..downtime(index, to)
+        });
+
         until_recovered
+            .chain(outdated)
             .chain(fault.restarted.iter().map(|index| downtime(index, injected_at)))
             .collect()
     }

@@ -57,6 +57,7 @@ impl Process {
                 used: named,
                 finished: None,
                 connection: None,
+                is_unconfirmed: false,
             },
             place,
             tracking_id: None,

@@ -46,6 +46,15 @@ pub enum PasswordChangeError {
     Unavailable(String),
 }
 
+/// What a person has chosen to end with their old password. Without a choice, only the links end.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PasswordChoice {
+    /// Whether the SSH keys and tokens that the account has added itself are revoked.
+    pub revokes_keys_and_tokens: bool,
+    /// Whether its share links stay.
+    pub keeps_links: bool,
+}
+
 /// The connection on which a password change is requested.
 #[derive(Debug, Clone, Copy)]
 pub struct PasswordChangeContext<'a> {
@@ -53,6 +62,8 @@ pub struct PasswordChangeContext<'a> {
     pub previous: Option<&'a Principal>,
     /// The second factor that the user has verified.
     pub second_factor: Option<TotpId>,
+    /// What ends with the old password.
+    pub choice: PasswordChoice,
     /// The service that accepted the connection.
     pub service: &'a Name,
     /// The client's address.
@@ -68,6 +79,8 @@ pub struct CredentialChange {
     pub account: Name,
     /// The new spec, which differs from the current one only in its credentials.
     pub spec: Account,
+    /// Whether the account's share links outlast a change of its password.
+    pub keeps_links: bool,
     /// The revision of the account on which `spec` is based.
     pub revision: u64,
     /// The client's address.
@@ -189,7 +202,7 @@ impl Authenticator {
                 hash_digest: password::digest(&hash.0),
             };
             let now = self.inner.node.clock.now();
-            let spec = Account {
+            let mut spec = Account {
                 password_state: account
                     .spec
                     .password_state
@@ -200,7 +213,12 @@ impl Authenticator {
                 ..account.spec.clone()
             };
 
+            if context.choice.revokes_keys_and_tokens {
+                spec.revoke_created(&account.spec);
+            }
+
             let change = CredentialChange {
+                keeps_links: context.choice.keeps_links,
                 account: account.name.clone(),
                 spec,
                 revision: account.revision,

@@ -83,6 +83,7 @@ impl Fixture {
     ) -> Result<Principal, PasswordChangeError> {
         let service = Name::parse("sftp").unwrap();
         let context = PasswordChangeContext {
+            choice: Default::default(),
             previous,
             second_factor: None,
             service: &service,

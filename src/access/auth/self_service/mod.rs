@@ -357,6 +357,7 @@ impl Authenticator {
 
             self.count_self_service_change(&account.name)?;
             let change = CredentialChange {
+                keeps_links: false,
                 account: account.name.clone(),
                 spec,
                 revision: account.revision,

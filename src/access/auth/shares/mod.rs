@@ -14,7 +14,7 @@ use argosy_events::{Event, Requester};
 use argosy_model::access::Access;
 use argosy_model::catalog::codec::encoded_len;
 use argosy_model::catalog::limits::{MAX_MESSAGE_CHARS, MAX_SHARE_BYTES};
-use argosy_model::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
+use argosy_model::catalog::tables::shares::{FolderContents, Share, ShareOp, SharePolicy, ShareTarget};
 use argosy_model::catalog::{
     Account, Object, OperationalOp, Outcome, PasswordHash, Precondition, Rejection, StoragePath, Transaction, View,
     Violation,
@@ -43,6 +43,9 @@ use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::pool::VerifyResult;
 use crate::self_service::HourlyCounts;
 use crate::{AuthError, Authenticator, SelfServiceError};
+
+/// Maximum number of files in the [`FolderContents`] of one account's unexpired links.
+const MAX_LISTED_FILES: usize = 100_000;
 
 /// Starts the name under which the wrong passwords for a link are counted. No account's name contains a slash.
 pub(crate) const LOCKOUT_PREFIX: &str = "Share/";
@@ -114,6 +117,8 @@ pub struct NewShare {
     pub path: VirtualPath,
     /// What the holder can do.
     pub target: ShareTarget,
+    /// What a link to a folder covers, unless it includes later files.
+    pub contents: Option<FolderContents>,
     /// How long the link is valid. The default is 7 days or the account's maximum, if that is less.
     pub lifetime: Option<TimeSpan>,
     /// The password that the holder must enter.
@@ -222,6 +227,31 @@ impl Authenticator {
             return Err(SelfServiceError::Forbidden(message));
         }
 
+        // The nodes of 0.1.0 cannot store such a link.
+        if new.contents.is_some() && self.inner.node.feature_level() < 2 {
+            let message = Message::hinted(
+                "This server is being upgraded",
+                "include later files, or try again later",
+            );
+            return Err(SelfServiceError::Unavailable(message));
+        }
+
+        let unexpired = owned_by(&view, session).filter(|share| now < share.expires_at);
+        let listed: usize = unexpired
+            .map(|share| share.contents.as_ref().map_or(0, FolderContents::file_count))
+            .sum();
+        if new
+            .contents
+            .as_ref()
+            .is_some_and(|contents| listed + contents.file_count() > MAX_LISTED_FILES)
+        {
+            let message = Message::hinted(
+                format!("Your links to folders would cover more than {MAX_LISTED_FILES} files"),
+                "revoke one of them",
+            );
+            return Err(SelfServiceError::Invalid(message));
+        }
+
         let max = policy.max_lifetime;
         let lifetime = new.lifetime.unwrap_or(DEFAULT_SHARE_LIFETIME.min(max));
         if lifetime.0.is_zero() || lifetime > max {
@@ -264,6 +294,7 @@ impl Authenticator {
             path: new.path,
             location,
             target: new.target,
+            contents: new.contents,
             password: match new.password {
                 Some(password) => Some(self.hash_share_password(&password, session.peer.ip()).await?),
                 None => None,
@@ -275,7 +306,7 @@ impl Authenticator {
             downloaded_at: None,
         };
 
-        if encoded_len(&share) > MAX_SHARE_BYTES {
+        if encoded_len(&share) - encoded_len(&share.contents) > MAX_SHARE_BYTES {
             return Err(SelfServiceError::Invalid(Message::hinted(
                 "The paths, the message and the recipients are too long for one link",
                 "send fewer files, or their folder",

@@ -283,6 +283,7 @@ fn parse_object<T: DeserializeOwned>(body: &[u8]) -> Result<T, ResponseError> {
     if !body.trim_ascii_start().starts_with(b"{") {
         return Err(ResponseError::Json("it does not begin with `{`".to_owned()));
     }
+    argosy_util::json::check_keys(body).map_err(|error| ResponseError::Json(error.to_string()))?;
     serde_json::from_slice(body).map_err(|error| {
         let text = error.to_string();
         ResponseError::Json(

@@ -89,6 +89,11 @@ pub struct AuditIndex {
 }
 
 impl AuditIndex {
+    /// Returns the journals from which the index is made.
+    pub fn journal_store(&self) -> JournalStore {
+        self.store.clone()
+    }
+
     /// Creates the index of `store` in the folder `dir`, without accessing any file, and registers its metrics.
     pub fn new(dir: &Path, store: JournalStore, completeness: CompletenessSource, metrics: &Metrics) -> Arc<Self> {
         let positions = watch::Sender::new(None);

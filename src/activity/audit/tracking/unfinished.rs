@@ -43,6 +43,8 @@ pub struct Outbox {
     pub excluded: Vec<StoragePath>,
     /// All accounts of the partner.
     pub readers: BTreeSet<Name>,
+    /// Whether it is instead a folder for the partner's uploads that no transfer takes, which anyone may collect.
+    pub is_unrouted: bool,
     /// The files that others have put there, and that none of these accounts has downloaded.
     pub files: Vec<Placement>,
 }
@@ -54,8 +56,8 @@ impl Outbox {
         let location = &placed.copy.location;
 
         let is_for_partner = match placed.copy.role {
-            LocationRole::Delivered => true,
-            LocationRole::Uploaded => !placed.tracking.sender.as_deref().is_some_and(is_reader),
+            LocationRole::Delivered => !self.is_unrouted,
+            LocationRole::Uploaded => placed.tracking.sender.as_deref().is_some_and(is_reader) == self.is_unrouted,
             LocationRole::Found | LocationRole::Archived | LocationRole::Unknown => false,
         };
         let is_excluded = self.excluded.iter().any(|folder| location.is_within(folder));
@@ -65,7 +67,8 @@ impl Outbox {
 
         let row = FileRow::load(db, &placed.tracking.id)?.unwrap_or_default();
         let is_downloaded = row.downloads().any(|download| {
-            is_reader(&download.account) && (download.location == *location || placed.renamed_from.is_some())
+            let is_recipient = is_reader(&download.account) != self.is_unrouted;
+            is_recipient && (download.location == *location || placed.renamed_from.is_some())
         });
         // A marker has no arrival, and few partners download it.
         Ok(row.arrival.is_some() && !is_downloaded)

@@ -206,6 +206,9 @@ pub struct Jobs {
     pub jobs: Vec<JobStatus>,
     /// Set while all jobs are paused.
     pub pause: Option<Pause>,
+    /// The objects that a restored cluster has just disabled or taken credentials from, as its original had done.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<String>,
 }
 
 /// The state of a job.

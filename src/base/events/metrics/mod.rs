@@ -11,6 +11,7 @@
 //! bounds the number of series.
 
 mod limit;
+mod totals;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,6 +28,15 @@ use self::limit::SeriesLimit;
 pub(crate) const OVERFLOW_LABEL: &str = "/other";
 /// Upper bounds of the histogram buckets, in seconds.
 const BUCKETS: [f64; 11] = [0.000_1, 0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 10.0, 60.0, 600.0];
+
+/// What the reader of the metrics may learn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    /// The series of each object, with its name.
+    Names,
+    /// Only the totals of all objects.
+    Totals,
+}
 
 /// A registry of metrics. Clones share the same registry.
 #[derive(Debug, Clone, Default)]
@@ -63,10 +73,18 @@ impl Metrics {
 
     /// Returns the metrics in the Prometheus text format, with fewer than 10,000 series.
     pub fn render(&self) -> String {
+        self.render_with(Detail::Names)
+    }
+
+    /// Like [`render`](Self::render), for a reader who may learn `detail`.
+    pub fn render_with(&self, detail: Detail) -> String {
         // Locked first, so that the limit sees the values of counters in order.
         let mut limit = self.limit.lock();
         let mut families = self.registry.gather();
-        limit.apply(&mut families);
+        match detail {
+            Detail::Names => limit.apply(&mut families),
+            Detail::Totals => families.iter_mut().for_each(totals::remove_names),
+        }
 
         let text = TextEncoder::new().encode_to_string(&families);
         text.inspect_err(|error| tracing::error!(%error, "failed to encode the metrics"))

@@ -16,6 +16,11 @@ pub struct RevisionSums {
 }
 
 impl RevisionSums {
+    /// Returns a number that changes with every object.
+    pub fn digest(self) -> u64 {
+        self.accounts_and_bans.wrapping_add(self.others)
+    }
+
     /// Records that an object of `kind` goes from the revision `old` to `new`. `None` is a missing object.
     pub fn replace(&mut self, kind: Kind, old: Option<u64>, new: Option<u64>) {
         let sum = match kind {

@@ -37,6 +37,7 @@ pub mod testing;
 pub mod tombstones;
 mod unused;
 pub mod view;
+pub mod withdrawals;
 
 pub use account_store::Accounts;
 pub use actor_rights::{actor_rights, has_file_content};

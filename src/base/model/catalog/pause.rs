@@ -167,10 +167,11 @@ impl View {
     }
 
     /// Returns whether `storage` is not probed, because its partner is disabled, or because it is the server of a
-    /// paused one.
+    /// paused one. A cluster that may be a copy probes no server.
     pub fn is_storage_stopped(&self, storage: &Object<Storage>, now: UnixMillis) -> bool {
         self.is_partner_disabled(storage.spec.partner.as_ref())
-            || storage.spec.is_remote() && self.storage_pause(&storage.name, now).is_some()
+            || storage.spec.is_remote()
+                && (self.operational.may_be_copy() || self.storage_pause(&storage.name, now).is_some())
     }
 }
 

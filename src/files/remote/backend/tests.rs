@@ -181,7 +181,7 @@ impl ProbeTarget for Unused {
         unreachable!()
     }
 
-    fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
+    fn create_marker(&self, _content: String) -> BoxFuture<'_, Result<u64, ProbeError>> {
         unreachable!()
     }
 

@@ -46,7 +46,7 @@ impl SmbConnector {
         let mut connection = self.negotiate(observer).await?;
 
         let session = self.log_in(&mut connection).await?;
-        if self.spec.require_encryption {
+        if self.spec.require_encryption || cipher(&connection).is_some() {
             encrypt(&mut connection, &session)?;
         }
 

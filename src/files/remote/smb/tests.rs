@@ -87,29 +87,37 @@ async fn tamper(connector: &mut SmbConnector, server: &Samba) -> Arc<AtomicBool>
 
 #[tokio::test]
 #[ignore = "needs Samba"]
-async fn every_dialect_is_signed_and_can_be_encrypted() {
-    for dialect in ["SMB2_10", "SMB3_00", "SMB3_02", "SMB3_11"] {
-        let server = Samba::start_with(&format!("server signing = auto\nserver max protocol = {dialect}"));
+async fn every_dialect_is_encrypted_if_the_server_can_and_else_signed() {
+    for (dialect, encryption) in [
+        ("SMB2_10", "default"),
+        ("SMB3_00", "default"),
+        ("SMB3_02", "default"),
+        ("SMB3_11", "default"),
+        ("SMB3_02", "off"),
+        ("SMB3_11", "off"),
+    ] {
+        let settings =
+            format!("server signing = auto\nserver max protocol = {dialect}\nserver smb encrypt = {encryption}");
+        let server = Samba::start_with(&settings);
         let mut connector = connector(&server);
 
-        tamper(&mut connector, &server).await;
+        let has_altered = tamper(&mut connector, &server).await;
         let client = connect(&connector).await;
         put(&client, "a", WriteMode::New, SECRET).await.unwrap();
-        assert!(
-            matches!(get(&client, "a", 0).await, Err(RemoteError::Protocol(_))),
-            "{dialect}"
-        );
+        let read = get(&client, "a", 0).await;
+
+        if dialect != "SMB2_10" && encryption == "default" {
+            assert_eq!(read.unwrap(), SECRET);
+            assert!(!has_altered.load(Ordering::Relaxed), "{dialect}");
+            continue;
+        }
+        assert!(matches!(read, Err(RemoteError::Protocol(_))), "{dialect}");
         assert!(!client.is_usable());
 
         connector.spec.require_encryption = true;
-        let has_altered = tamper(&mut connector, &server).await;
+        tamper(&mut connector, &server).await;
         let connected = connector.connect(&unobserved()).await;
-        if dialect == "SMB2_10" {
-            assert!(matches!(connected, Err(RemoteError::Settings(_))));
-        } else {
-            assert_eq!(get(&*connected.unwrap(), "a", 0).await.unwrap(), SECRET);
-            assert!(!has_altered.load(Ordering::Relaxed), "{dialect}");
-        }
+        assert!(matches!(connected, Err(RemoteError::Settings(_))), "{dialect}");
     }
 }
 

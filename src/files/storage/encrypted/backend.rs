@@ -410,8 +410,15 @@ impl ProbeTarget for Probe {
         })
     }
 
-    fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
-        self.inner.create_marker()
+    fn create_marker(&self, content: String) -> BoxFuture<'_, Result<u64, ProbeError>> {
+        self.inner.create_marker(content)
+    }
+
+    fn markers(
+        &self,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<std::collections::BTreeMap<String, String>, ProbeError>> {
+        self.inner.markers(max_bytes)
     }
 
     fn has_marker(&self, marker: u64) -> BoxFuture<'_, Result<bool, ProbeError>> {

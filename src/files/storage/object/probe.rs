@@ -1,11 +1,13 @@
 //! The accesses of a health probe. Its markers are objects in the staging folder.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::{Coordination, ObjectStoreReport};
 use argosy_model::units::ByteSize;
 use argosy_util::error::{Explain, Message};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::Method;
 
@@ -15,7 +17,7 @@ use super::connect::Connector;
 use super::limits::{BRIEF_RETRY_TIMEOUT, PAGE_KEYS};
 use super::request::RawRequest;
 use super::space::{FreeSpace, SpaceError};
-use crate::limits::ABANDONED_MARKER_MILLIS;
+use crate::limits::{ABANDONED_MARKER_MILLIS, MAX_MARKERS};
 use crate::{ProbeError, ProbeTarget, Sharing, StorageError};
 
 /// The start of a marker's name.
@@ -57,7 +59,29 @@ impl ProbeTarget for Connector {
         })
     }
 
-    fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
+    fn markers(&self, max_bytes: usize) -> BoxFuture<'_, Result<BTreeMap<String, String>, ProbeError>> {
+        Box::pin(async move {
+            let client = self.client().await.map_err(unreachable)?;
+            let listed = client.list_below(&client.staging_key(MARKER_PREFIX), MAX_MARKERS).await;
+
+            let mut markers = BTreeMap::new();
+            for marker in listed.map_err(unreachable)? {
+                let mut content = String::new();
+                if marker.size <= max_bytes as u64
+                    && let Some(found) = client
+                        .send_if_exists(request(Method::GET, &marker.key))
+                        .await
+                        .map_err(unreachable)?
+                {
+                    content = String::from_utf8_lossy(&found.body).into_owned();
+                }
+                markers.insert(marker.key, content);
+            }
+            Ok(markers)
+        })
+    }
+
+    fn create_marker(&self, content: String) -> BoxFuture<'_, Result<u64, ProbeError>> {
         Box::pin(async move {
             let client = self.client().await.map_err(unreachable)?;
             client.coordination(BRIEF_RETRY_TIMEOUT).await.map_err(unwritable)?;
@@ -65,7 +89,7 @@ impl ProbeTarget for Connector {
 
             let marker = random_id().map_err(unreachable)?;
             let put = client.creating(marker_request(client, Method::PUT, marker));
-            client.send(put).await.map_err(unwritable)?;
+            client.send(put.body(Bytes::from(content))).await.map_err(unwritable)?;
             Ok(marker)
         })
     }

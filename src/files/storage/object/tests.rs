@@ -368,7 +368,7 @@ async fn check_probe(flavor: Flavor) {
     let node = Node::new(flavor);
     let probe = node.backend.probe();
     probe.check().await.unwrap();
-    let marker = probe.create_marker().await.unwrap();
+    let marker = probe.create_marker("test".to_owned()).await.unwrap();
     assert_eq!(probe.has_marker(marker).await, Ok(true));
     probe.remove_marker(marker).await.unwrap();
     assert_eq!(probe.has_marker(marker).await, Ok(false));
@@ -387,7 +387,7 @@ async fn check_probe(flavor: Flavor) {
             is_ignored.then_some(Fault::Status(204))
         });
         let probe = node.backend.probe();
-        let created = probe.create_marker().await;
+        let created = probe.create_marker("test".to_owned()).await;
         if ignores_expiry || flavor == Flavor::Azurite {
             assert!(
                 matches!(created, Err(ProbeError::Unwritable(reason)) if reason.detail.contains("conditional writes"))

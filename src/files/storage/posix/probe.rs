@@ -1,6 +1,7 @@
 //! The accesses of a health probe to a POSIX storage.
 
-use std::io::Write;
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::roots::RootError;
 use super::sys::{self, FaultPoint, FsKind, Root, RootIdentity, map_errno};
 use super::{Posix, PosixSettings};
-use crate::limits::{ABANDONED_MARKER_MILLIS, MAX_PROBE_THREADS};
+use crate::limits::{ABANDONED_MARKER_MILLIS, MAX_MARKERS, MAX_PROBE_THREADS};
 use crate::names::{STAGING_FOLDER, join, random_bits};
 use crate::{ProbeError, ProbeTarget, Sharing, StorageError};
 
@@ -105,12 +106,21 @@ impl ProbeTarget for PosixTarget {
         })
     }
 
-    fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
+    fn markers(&self, max_bytes: usize) -> BoxFuture<'_, Result<BTreeMap<String, String>, ProbeError>> {
+        self.run(move |root| match read_markers(root, max_bytes) {
+            Err(Errno::NOENT) => Ok(BTreeMap::new()),
+            read => read.map_err(|errno| unreachable(errno.to_string())),
+        })
+    }
+
+    fn create_marker(&self, content: String) -> BoxFuture<'_, Result<u64, ProbeError>> {
         let faults = self.posix.faults.clone();
         let marked = self.marked.clone();
         self.run(move |root| {
             *marked.lock() = root.identity().ok();
-            let created = faults.check(FaultPoint::Write).and_then(|()| write_marker(root));
+            let created = faults
+                .check(FaultPoint::Write)
+                .and_then(|()| write_marker(root, &content));
             created.map_err(unwritable)
         })
     }
@@ -162,7 +172,35 @@ pub(super) fn marker_name(marker: u64) -> String {
     format!("{MARKER_PREFIX}{marker:016x}")
 }
 
-fn write_marker(root: &Root) -> Result<u64, StorageError> {
+fn read_markers(root: &Root, max_bytes: usize) -> rustix::io::Result<BTreeMap<String, String>> {
+    let staging = root.open_at(STAGING_FOLDER, sys::REFERENCE | OFlags::DIRECTORY, 0)?;
+    // NFS may have cached the listing.
+    sys::stat_uncached(&staging, b".")?;
+
+    let mut markers = BTreeMap::new();
+    for entry in sys::read_dir(&staging)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        if !name.starts_with(MARKER_PREFIX) || markers.len() == MAX_MARKERS {
+            continue;
+        }
+
+        // Its node may have replaced it just now.
+        let mut content = String::new();
+        if let Ok(file) = root.open_at(
+            &join(STAGING_FOLDER, name.as_bytes()),
+            OFlags::RDONLY | OFlags::NONBLOCK,
+            0,
+        ) {
+            let _ = std::fs::File::from(file)
+                .take(max_bytes as u64)
+                .read_to_string(&mut content);
+        }
+        markers.insert(name, content);
+    }
+    Ok(markers)
+}
+
+fn write_marker(root: &Root, content: &str) -> Result<u64, StorageError> {
     let marker = u64::from(random_bits()?) << 32 | u64::from(random_bits()?);
     let staging = match root.open_folder(STAGING_FOLDER) {
         Err(StorageError::NotFound) => {
@@ -177,7 +215,7 @@ fn write_marker(root: &Root) -> Result<u64, StorageError> {
         .open_at(&join(STAGING_FOLDER, name.as_bytes()), flags, 0o600)
         .map_err(|errno| map_errno("creating a probe file", errno))?;
     // Not synced: that could wait behind large uploads for longer than a probe may take.
-    let written = std::fs::File::from(file).write_all(name.as_bytes());
+    let written = std::fs::File::from(file).write_all(content.as_bytes());
     if let Err(error) = written {
         let _ = rustix::fs::unlinkat(&staging, &name, AtFlags::empty());
         let errno = Errno::from_io_error(&error).unwrap_or(Errno::IO);

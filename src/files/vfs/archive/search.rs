@@ -79,7 +79,7 @@ impl Inner {
         for base in tenants.chain(roots) {
             if let Some(storage) = view.storages.get(&base.storage)
                 && !storage.spec.is_remote()
-                && !storage.spec.read_only
+                && (!storage.spec.read_only || view.operational.may_be_copy())
                 && !archives.iter().any(|known| {
                     known.base.path == base.path && known.caller.storage.spec.location() == storage.spec.location()
                 })

@@ -266,6 +266,14 @@ impl Inner {
 }
 
 impl OpContext {
+    /// Returns whether a quota can refuse an upload to a bucket at its close. The archive gets such a file only if its parts
+    /// are not assembled under its name.
+    pub(crate) fn may_refuse_parts(&self, mounted: &MountedPath) -> bool {
+        let storage = &mounted.storage.spec;
+        let is_bucket = !storage.is_remote() && storage.posix().is_none();
+        is_bucket && is_limited(&self.quota_targets(&mounted.clone().into()))
+    }
+
     /// Returns the folders that a change of the entry at `location` is charged to, with the account's limits.
     fn quota_targets(&self, location: &Location) -> Targets {
         let path = storage_path(location);

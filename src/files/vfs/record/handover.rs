@@ -7,7 +7,7 @@ use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::tables::file_records::{FileRecord, Progress, RecordId};
 use argosy_model::catalog::{AfterDelivery, StoragePath, Transfer, TransferMode, TransferSource, View};
 use argosy_model::clock::UnixMillis;
-use argosy_model::hold::{HoldReason, looks_cancelled};
+use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_records::{Known, Table, handed_over};
@@ -162,8 +162,7 @@ impl Inner {
 
     /// Returns whether the file of `record` looks cancelled, and every transfer that selects it holds it for that reason.
     pub(crate) fn holds_as_cancelled(&self, record: &FileRecord) -> bool {
-        let size = record.progress.size;
-        if !record.progress.has_arrived || !looks_cancelled(size) {
+        if !record.progress.looks_cancelled() {
             return false;
         }
 
@@ -172,7 +171,7 @@ impl Inner {
             .storages
             .get(&record.place.storage)
             .is_some_and(|storage| !storage.spec.is_remote());
-        let holds = |transfer: &&Transfer| transfer.hold_reason(size, is_own_storage) == Some(HoldReason::Cancelled);
+        let holds = |transfer: &&Transfer| transfer.hold_reason(is_own_storage) == Some(HoldReason::Cancelled);
 
         let transfers = self.transfers_taking(&view, record);
         !transfers.is_empty() && transfers.iter().all(holds)

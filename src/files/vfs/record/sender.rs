@@ -7,6 +7,7 @@ use argosy_events::tracking::Tracking;
 use argosy_model::catalog::tables::file_records::{FileRecord, Progress, RecordId, Stage};
 use argosy_model::catalog::{ObjectId, Operation, StoragePath};
 use argosy_model::clock::UnixMillis;
+use argosy_model::hold::PARAMIKO_BLOCK_BYTES;
 use argosy_model::ids::Name;
 use argosy_records::{Known, Table, handed_over};
 use argosy_storage::{Attributes, FileType, FileVersion, Location, NewName};
@@ -80,6 +81,15 @@ impl Vfs {
         }
     }
 
+    /// Returns a handle for Paramiko, which looks up each file after a finished upload, but not after a cancelled one.
+    #[must_use]
+    pub fn with_confirmed_uploads(&self, confirms_uploads: bool) -> Self {
+        Self {
+            confirms_uploads,
+            ..self.clone()
+        }
+    }
+
     /// Notes that the client at `peer` has left `service`, and so has finished its files. Returns the task that does so, if
     /// there are any.
     pub fn note_departure(&self, service: &Name, peer: SocketAddr, departure: Departure) -> Option<JoinHandle<()>> {
@@ -136,7 +146,30 @@ impl OpContext {
             used: now,
             finished: is_finished.then_some(now),
             connection: (has_arrived && !is_finished).then(|| self.connection_hash()),
+            is_unconfirmed: has_arrived && !is_finished && self.ends_on_own_block(size),
         }
+    }
+
+    /// Returns whether the client confirms its uploads, and would leave a cancelled one at `size`.
+    fn ends_on_own_block(&self, size: u64) -> bool {
+        self.confirms_uploads && size > 0 && size.is_multiple_of(PARAMIKO_BLOCK_BYTES)
+    }
+
+    /// Notes that the client has looked up `file`, which confirms it if this connection has just uploaded it.
+    pub(crate) async fn confirm_upload(&self, location: &Location, file: &Attributes) -> Option<()> {
+        if !self.ends_on_own_block(file.size) {
+            return None;
+        }
+
+        let known = self.inner.record_of(location, FileVersion::of(file))?;
+        let connection = self.connection_hash();
+        let confirm = |record: &FileRecord| {
+            let mut record = record.clone();
+            let was_unconfirmed = std::mem::take(&mut record.progress.is_unconfirmed);
+            (was_unconfirmed && record.progress.connection == Some(connection)).then_some(record)
+        };
+        self.inner.records.update(&known.id, confirm).await.ok()?;
+        Some(())
     }
 
     /// Returns the record of a new file of the account, whose events carry `tracking`.

@@ -180,7 +180,8 @@ impl Inner {
     pub(super) fn stored(self: &Arc<Self>, storage: &Name) -> Result<Stored, VfsError> {
         let view = (self.view)();
         let storage = view.storages.get(storage).ok_or(VfsError::NotFound)?;
-        if storage.spec.read_only {
+        // A copy finds the uploads that its backup lacks. The storage still refuses every change.
+        if storage.spec.read_only && !view.operational.may_be_copy() {
             return Err(VfsError::Forbidden("the storage is read-only".into()));
         }
         Ok(Stored(self.for_job(JOB, storage)))

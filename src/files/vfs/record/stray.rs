@@ -177,6 +177,7 @@ impl Inner {
                 used: self.clock.now(),
                 finished: Some(stored),
                 connection: None,
+                is_unconfirmed: false,
             },
             node: self.node_id(),
             is_held: false,

@@ -55,6 +55,9 @@ impl Inner {
 
     /// Returns the backend that holds the files of `storage`, which is rebuilt when its settings have changed.
     pub(crate) fn stored_backend(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
+        let guarded = self.guarded(storage);
+        let storage = guarded.as_ref().unwrap_or(storage);
+
         let find = |by_name: &HashMap<Name, BuiltBackend>| {
             let is_current = |built: &&BuiltBackend| {
                 Arc::ptr_eq(&built.storage, storage)

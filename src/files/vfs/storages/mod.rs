@@ -6,3 +6,5 @@ pub(super) mod encryption;
 pub(super) mod health;
 pub mod probe;
 pub mod staging_gc;
+pub mod standby;
+pub mod statement;

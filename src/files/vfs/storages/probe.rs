@@ -1,7 +1,7 @@
 //! Probes every storage from this node: is it reachable, writable, and the same storage that the other nodes use?
 //!
-//! Each storage has a task that writes a marker, asks the other members whether they see it, and removes it. After a
-//! failure, the task also asks whether the storage is healthy elsewhere, which decides this node's readiness.
+//! Each storage has a task that writes a marker, asks the other members whether they see it, and removes its previous one.
+//! After a failure, the task also asks whether the storage is healthy elsewhere, which decides this node's readiness.
 //! Read-only and remote storages get no marker. A backend refuses every operation while its storage is not shared.
 
 use std::collections::BTreeMap;
@@ -24,6 +24,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::statement::Statement;
 use crate::limits;
 use crate::{ProbeError, ProbeTarget, Vfs};
 
@@ -106,6 +107,8 @@ struct ProbeResult {
     failed_since: Option<Instant>,
     /// Whether each member saw this node's marker when it last answered.
     sightings: BTreeMap<NodeId, bool>,
+    /// The marker that this node has left in the storage.
+    marker: Option<u64>,
 }
 
 impl StorageProbes {
@@ -116,17 +119,22 @@ impl StorageProbes {
         let mut tasks = JoinSet::new();
         let mut running: BTreeMap<Name, (u64, AbortHandle)> = BTreeMap::new();
         let mut storage_count = 0;
+        let mut was_copy = false;
 
         loop {
             revisions.mark_unchanged();
             let view = node.view();
             let now = node.clock.now();
 
+            let is_copy = view.operational.may_be_copy();
+            let has_same_role = std::mem::replace(&mut was_copy, is_copy) == is_copy;
+
             running.retain(|name, (revision, task)| {
-                let is_current = view
-                    .storages
-                    .get(name)
-                    .is_some_and(|new| new.revision == *revision && !view.is_storage_stopped(new, now));
+                let is_current = has_same_role
+                    && view
+                        .storages
+                        .get(name)
+                        .is_some_and(|new| new.revision == *revision && !view.is_storage_stopped(new, now));
                 if !is_current {
                     task.abort();
                 }
@@ -173,7 +181,8 @@ impl StorageProbes {
         loop {
             revisions.changed().await?;
             let view = node.view();
-            if !view.storages.ptr_eq(&probed.storages) || !view.partners.ptr_eq(&probed.partners) {
+            let has_taken_over = view.operational.may_be_copy() != probed.operational.may_be_copy();
+            if has_taken_over || !view.storages.ptr_eq(&probed.storages) || !view.partners.ptr_eq(&probed.partners) {
                 return Ok(());
             }
 
@@ -281,7 +290,7 @@ impl StorageProbes {
         let disabled = storages.disabled.iter().map(|name| {
             let report = StorageReport {
                 state: StorageState::Disabled,
-                reason: Some("its partner is disabled or paused".to_owned()),
+                reason: Some("its partner is disabled or paused, or the cluster has not taken over".to_owned()),
                 cause: None,
                 retry_at: None,
                 object_store: None,
@@ -539,15 +548,16 @@ impl Prober {
 
     async fn probe(&self, previous: Option<ProbeResult>) -> ProbeResult {
         let started_at = Instant::now();
+        let mut marker = previous.as_ref().and_then(|previous| previous.marker);
         let (mut sightings, failed_since) = previous
             .map(|previous| (previous.sightings, previous.failed_since))
             .unwrap_or_default();
-        let mut finding = self.check(&mut sightings).await;
+        let mut finding = self.check(&mut sightings, &mut marker).await;
 
         // Confirm a new mismatch, in case the file system takes a moment to show a change to other nodes.
         if failed_since.is_none() && finding.sharing == Sharing::Separate {
             sleep(limits::STORAGE_RETRY_INTERVAL).await;
-            finding = self.check(&mut sightings).await;
+            finding = self.check(&mut sightings, &mut marker).await;
         }
 
         let Finding { fault, sharing } = finding;
@@ -566,26 +576,32 @@ impl Prober {
             retry_at: fault.as_ref().and_then(Fault::retry_at),
             failed_since: state.is_failure().then(|| failed_since.unwrap_or_else(Instant::now)),
             sightings,
+            marker,
         }
     }
 
-    async fn check(&self, sightings: &mut BTreeMap<NodeId, bool>) -> Finding {
+    async fn check(&self, sightings: &mut BTreeMap<NodeId, bool>, left: &mut Option<u64>) -> Finding {
         let target = &self.entry.target;
         let spec = &self.entry.storage.spec;
         let error = with_timeout(target.check()).await.err();
         let is_missing = matches!(error, Some(ProbeError::Unreachable(_) | ProbeError::Replaced(_)));
-        if spec.read_only || spec.is_remote() || is_missing {
+        if spec.read_only || spec.is_remote() || is_missing || self.node.view().operational.may_be_copy() {
             return Finding::without_marker(error);
         }
 
-        let marker = match with_timeout(target.create_marker()).await {
+        // Even without a key there is content, so that a full disk is noticed.
+        let content = Statement::sealed(&self.node).unwrap_or_else(|| "none".to_owned());
+        let marker = match with_timeout(target.create_marker(content)).await {
             Ok(marker) => marker,
             // A full disk explains why nothing can be written.
             Err(unwritable) => return Finding::without_marker(error.or(Some(unwritable))),
         };
 
         sightings.extend(self.ask_peers(Question::HasMarker(marker)).await);
-        let removed = with_timeout(target.remove_marker(marker)).await;
+        let removed = match left.replace(marker) {
+            Some(previous) => with_timeout(target.remove_marker(previous)).await,
+            None => Ok(()),
+        };
 
         match self.count_votes(sightings) {
             Ok(sharing) => Finding {
@@ -705,6 +721,7 @@ mod tests {
         let entry = probes.update(&view, &vfs, UnixMillis(0), |_| false).remove(0);
         let finish = |state, started_at| {
             let result = ProbeResult {
+                marker: None,
                 revision: storage.revision,
                 started_at,
                 state,
@@ -754,6 +771,7 @@ mod tests {
             [(&own, None, true), (&remote, None, false), (&remote, Some("n2"), true)]
         {
             let result = ProbeResult {
+                marker: None,
                 revision: storage.revision,
                 started_at: Instant::now(),
                 state: StorageState::Unreachable,

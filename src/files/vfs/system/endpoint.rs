@@ -123,6 +123,12 @@ impl Endpoint {
         self.record(path, version)?.sha256.clone()
     }
 
+    /// Returns whether the client has left this `version` of a file as it leaves a cancelled upload.
+    pub fn is_unconfirmed(&self, path: &VirtualPath, version: FileVersion) -> bool {
+        let record = self.record(path, version);
+        record.is_some_and(|record| record.progress.is_unconfirmed)
+    }
+
     /// Says whether this `version` of a file is held as a repeat, which lets its sender replace it.
     pub async fn set_held(&self, path: &VirtualPath, version: FileVersion, is_held: bool) {
         let Ok((_, request)) = self.0.stored_request(path) else {

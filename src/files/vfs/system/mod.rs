@@ -132,12 +132,22 @@ impl SystemCaller {
         Ok((self.current_backend(), Request { mounted, caller }))
     }
 
-    pub(crate) fn request_change(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
-        if self.storage.spec.read_only {
-            Err(VfsError::Forbidden("the storage is read-only".into()))
-        } else {
-            self.request(path)
+    /// Fails unless the storage may be changed.
+    pub fn check_writable(&self) -> Result<(), VfsError> {
+        if (self.inner.view)().operational.may_be_copy() {
+            return Err(VfsError::Forbidden(
+                argosy_model::catalog::tables::operational::standby_reason(),
+            ));
         }
+        if self.storage.spec.read_only {
+            return Err(VfsError::Forbidden("the storage is read-only".into()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn request_change(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
+        self.check_writable()?;
+        self.request(path)
     }
 
     /// Returns the means to probe the storage.

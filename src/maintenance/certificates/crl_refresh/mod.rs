@@ -80,7 +80,7 @@ impl CrlRefresher {
         let is_leader = self.node.is_leader();
         let view = self.node.view();
         // A follower passes no sources, which clears the schedule. It starts over if it becomes the leader again.
-        let sources = if is_leader {
+        let sources = if is_leader && !self.node.view().operational.may_be_copy() {
             view.authorities
                 .iter()
                 .filter_map(|(name, authority)| Some((name.clone(), authority.spec.crl_url.as_ref()?.to_string())))

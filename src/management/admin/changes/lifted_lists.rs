@@ -1,5 +1,6 @@
 //! An empty or omitted list never widens access or an audience, whether it results from an edit, a merge or a
-//! replacement. Only the word `any` in the request lifts the restriction of a stored list.
+//! replacement. Only the word `any` in the request lifts the restriction of a stored list. A list with `x-explicit` needs that
+//! word in a new object too.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +9,7 @@ use argosy_api::Problem;
 use argosy_model::catalog::{ANY, ObjectKey, Spec, View};
 use argosy_model::schema::{accepts_any, is_allow_list, is_filter_list, nested_fields, properties, variant};
 use argosy_util::error::Message;
+use serde_json::value::Index;
 use serde_json::{Value, json};
 
 use crate::dto;
@@ -17,17 +19,19 @@ use crate::dto;
 /// # Errors
 /// Names the first list that allows more only because it is empty or omitted.
 pub(super) fn check(view: &View, key: &ObjectKey, input: &Value, new: &Spec, path: &str) -> Result<(), Problem> {
-    let Some(stored) = view.object(key) else {
+    let stored = view.object(key).map(|stored| dto::spec_to_json(&stored.spec));
+    if stored.is_none() && !matches!(new, Spec::IdentityProvider(_) | Spec::Transfer(_)) {
         return Ok(());
-    };
+    }
 
     let field = Field {
         schema: key.kind.schema(),
-        stored: &dto::spec_to_json(&stored.spec),
+        stored: &stored.unwrap_or_default(),
         new: &dto::spec_to_json(new),
         input,
     };
-    field.check(path)
+    field.check(path)?;
+    field.check_explicit(path)
 }
 
 /// Adds the lists that [`check`] may require to the export of a spec, so that it can replace a more restricted object.
@@ -94,15 +98,43 @@ impl Field<'_> {
 
     fn check_members(&self, path: &str) -> Result<(), Problem> {
         for (name, schema) in properties(variant(self.schema, self.new)) {
-            let member = Field {
-                schema,
-                stored: &self.stored[name],
-                new: &self.new[name],
-                input: &self.input[name],
-            };
-            member.check(&dto::join(path, name))?;
+            self.part(schema, name).check(&dto::join(path, name))?;
         }
         Ok(())
+    }
+
+    /// Refuses a list with `x-explicit` that is newly without a restriction only because it is left out.
+    fn check_explicit(&self, path: &str) -> Result<(), Problem> {
+        match self.new {
+            _ if self.stored == self.new => {}
+            Value::Object(_) => {
+                for (name, schema) in properties(variant(self.schema, self.new)) {
+                    self.part(schema, name).check_explicit(&dto::join(path, name))?;
+                }
+            }
+            Value::Array(entries) => {
+                for index in 0..entries.len() {
+                    let entry = self.part(&self.schema["items"], index);
+                    entry.check_explicit(&format!("{path}[{index}]"))?;
+                }
+            }
+            _ if self.schema["x-explicit"] == true && *self.new == ANY && *self.input != ANY => {
+                let reason = Message::hinted("is required", "list who is accepted, or write `any` to accept everyone");
+                return Err(Problem::invalid(path, reason));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the member or entry `index`, which has `schema`.
+    fn part<'a>(&'a self, schema: &'a Value, index: impl Index + Copy) -> Field<'a> {
+        Field {
+            schema,
+            stored: &self.stored[index],
+            new: &self.new[index],
+            input: &self.input[index],
+        }
     }
 
     /// Refuses a list that stops restricting, unless the request says `any`.

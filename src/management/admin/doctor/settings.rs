@@ -1,7 +1,7 @@
 //! The checks of backups, the cluster's settings, routes, administrators and mail.
 
 use argosy_api::Open;
-use argosy_model::catalog::{Kind, PasswordRules, ProviderSource, TotpOwner};
+use argosy_model::catalog::{Kind, PasswordRules, ProviderSource, Step, TotpOwner};
 use argosy_model::units::TimeSpan;
 
 use super::measurements::MailTest;
@@ -36,6 +36,38 @@ pub(super) fn backups(facts: &Facts, found: &mut Findings) {
     }
     let fix = "correct any error in `argosy backup schedule list`, and run `argosy backup schedule run NAME`";
     status::adopt(facts, found, Topic::Backups, fix);
+}
+
+/// Lists the objects that accept anyone. Release 0.1.0 has stored them so without asking.
+pub(super) fn open_lists(facts: &Facts, found: &mut Findings) {
+    for provider in facts.view.identity_providers.values() {
+        let name = &provider.name;
+        let spec = &provider.spec;
+        if spec.enabled && spec.allowed_groups.is_any() && spec.second_factor().is_none() {
+            let fix = format!("unless that is meant, run `argosy identity-provider set {name} --allowed-group GROUP`");
+            found
+                .warn(
+                    None,
+                    &format!("identity provider `{name}` admits all of its users"),
+                    &fix,
+                )
+                .about_field(Kind::IdentityProvider, name.as_str(), "allowed_groups");
+        }
+    }
+
+    let accepts_anyone = |step: &Step| matches!(step, Step::PgpDecrypt(step) if step.signers.is_any());
+    for transfer in facts.view.transfers.values() {
+        if transfer.spec.all_steps().any(accepts_anyone) {
+            let summary = format!("transfer `{}` decrypts files that nobody has signed", transfer.name);
+            found
+                .warn(
+                    None,
+                    &summary,
+                    "unless that is meant, put the sender's key into the step's `signers`",
+                )
+                .about_field(Kind::Transfer, transfer.name.as_str(), "steps");
+        }
+    }
 }
 
 pub(super) fn settings(facts: &Facts, found: &mut Findings) {

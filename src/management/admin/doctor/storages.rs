@@ -114,22 +114,15 @@ pub(super) fn storages(facts: &Facts, found: &mut Findings) {
 pub(super) fn file_backups(facts: &Facts, found: &mut Findings) {
     let view = &facts.view;
     for Object { name, spec, .. } in writable(facts) {
-        let needs_backup = match &spec.backend {
-            StorageBackend::Posix(_) => true,
-            // Other buckets are protected at their provider, which the cluster cannot see.
-            StorageBackend::S3(bucket) => bucket.garage.admin_token.is_some(),
-            _ => false,
-        };
-
         let mut schedules = view.backup_schedules.values();
         let is_for_backups =
             spec.restricted && schedules.any(|schedule| schedule.spec.storage.as_str() == name.as_str());
         let record = view.operational.storage_files.get(name);
         let has_backup = record.is_some_and(|files| files.backup.is_some());
 
-        if needs_backup && !is_for_backups && !has_backup {
+        if !spec.is_remote() && !is_for_backups && !has_backup {
             let fix = format!(
-                "set `argosy_file_backup_repository` and run the install playbook, or end your own backup with \
+                "set `argosy_file_backup_repository` and run the install playbook, or end your own or your provider's backup with \
                  `argosy storage record-backup {name} --interval 1d`; see docs/operations/backup.md"
             );
             found

@@ -270,6 +270,7 @@ impl Facts {
 
     fn directory(&mut self) {
         let mut spec = IdentityProvider::new(ProviderSource::Ldap(LdapProvider::default()));
+        spec.allowed_groups = decode(json!(["staff"]));
         spec.group_mappings = decode(json!([{ "external": "it", "admin_role": "owner" }]));
         self.view.identity_providers.insert(name("corp"), object("corp", spec));
     }
@@ -329,6 +330,7 @@ const FAULTS: &[(&str, DoctorSeverity, Change)] = &[
     ("file-backups", Warning, Facts::forget_file_backup),
     ("file-backups", Warning, |f| { f.garage(); f.forget_file_backup(); }),
     ("file-backups", Error, |f| { f.finding("warning", "storage/files"); f.status.findings[0].since = Some(f.now); }),
+    ("file-backups", Warning, |f| { f.storage(json!({ "type": "s3", "bucket": "files", "region": "eu-west-1" })); f.forget_file_backup(); }),
     ("certificates", Error, |f| f.leaf(None)),
     ("certificates", Error, |f| f.now = UnixMillis(4_000_000_000_000)),
     ("certificates", Warning, |f| f.certificate("leaf")),
@@ -356,6 +358,7 @@ const FAULTS: &[(&str, DoctorSeverity, Change)] = &[
     ("settings", Warning, |f| f.settings(json!({ "audit": { "min_age": "0s" } }))),
     ("second-factors", Warning, |f| f.administrator("bob")),
     ("second-factors", Warning, Facts::directory),
+    ("open-lists", Warning, |f| { f.view.identity_providers.insert(name("corp"), object("corp", IdentityProvider::new(ProviderSource::Ldap(LdapProvider::default())))); }),
     ("mail", Error, |f| f.node().mail = Some(MailTest::Failed("connection refused".to_owned()))),
     ("mail", Warning, |f| f.view.smtp_servers = Default::default()),
     ("mail", Warning, |f| f.settings(json!({ "mail": {} }))),

@@ -24,11 +24,12 @@ const TYPE_KEYWORDS: [&str; 9] = [
 ];
 
 /// The keywords that are of no use to a client. Generators would name a class after a `title`, which is a heading.
-const OMITTED_KEYWORDS: [&str; 8] = [
+const OMITTED_KEYWORDS: [&str; 9] = [
     "title",
     "x-also-status",
     "x-bitmask",
     "x-certificates",
+    "x-explicit",
     "x-file",
     "x-filter",
     "x-not-null",

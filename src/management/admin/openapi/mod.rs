@@ -102,6 +102,9 @@ impl OperationBuilder<'_> {
             let description =
                 "Why the change is made, as percent-encoded UTF-8. It is required if the change needs approval.";
             doc = doc.header("Argosy-Reason", json!({ "type": "string" }), description);
+
+            let description = "With `true`, an account gets the files that its new home already has.";
+            doc = doc.header("Argosy-Adopt-Files", json!({ "type": "boolean" }), description);
         }
 
         let id = operation_id(declaration, self.kind);

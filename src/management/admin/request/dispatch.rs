@@ -275,7 +275,7 @@ impl Route {
         let (mut head, mut body) = request.into_parts();
         if let Some(caller) = head.extensions.get_mut::<Caller>() {
             tenants::check_operation(caller, self.declaration, kind)?;
-            options::read_approval(&head.headers, caller)?;
+            options::read_change_headers(&head.headers, caller)?;
         }
 
         if let Some(party) = argosy_events::party::current() {

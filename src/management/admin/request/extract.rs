@@ -187,8 +187,9 @@ async fn collect_body(mut body: Body, limit: usize) -> Result<Bytes, Problem> {
     Ok(buffer.into())
 }
 
-/// Parses a body as JSON. The error gives the line and column, but never quotes the content.
+/// Parses a body as JSON. The error gives the line and column, but never quotes a value.
 fn parse_json(bytes: &[u8]) -> Result<Value, Problem> {
+    argosy_util::json::check_keys(bytes).map_err(|error| Problem::malformed(error.to_string()))?;
     serde_json::from_slice(bytes).map_err(|error| {
         let position = format!("line {}, column {}", error.line(), error.column());
         Problem::malformed(format!("the body is not valid JSON (at {position})"))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_api::approval::{OVERRIDE_HEADER, REASON_HEADER};
-use argosy_api::options::{Consistency, Paging, ReadOptions, WriteOptions};
+use argosy_api::options::{ADOPT_FILES_HEADER, Consistency, Paging, ReadOptions, WriteOptions};
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::RequestId;
 use argosy_model::catalog::limits::MAX_REASON_CHARS;
@@ -101,8 +101,10 @@ async fn wait_for_view(api: &AdminApi, query: &ReadOptions) -> Result<(), Proble
     Ok(())
 }
 
-/// Reads the reason for a change and the emergency override from the headers of a request.
-pub fn read_approval(headers: &HeaderMap, caller: &mut Caller) -> Result<(), Problem> {
+/// Reads what the headers of a request say about its change.
+pub fn read_change_headers(headers: &HeaderMap, caller: &mut Caller) -> Result<(), Problem> {
+    caller.adopts_files = headers.get(ADOPT_FILES_HEADER).is_some_and(|value| value == "true");
+
     if let Some(value) = headers.get(REASON_HEADER) {
         let text = String::from_utf8(argosy_util::percent::decode(value.as_bytes()).into_owned()).ok();
         let is_valid = |text: &&str| text.chars().count() <= MAX_REASON_CHARS && !text.contains(char::is_control);

@@ -86,6 +86,8 @@ pub struct Caller {
     pub origin: Origin,
     /// What the headers of the request say about its change.
     pub approval: ApprovalOptions,
+    /// Whether that change may give accounts the files that their new homes already have.
+    pub adopts_files: bool,
     /// Whether that change is planned from a confirmed view.
     pub planning: Planning,
 }
@@ -102,6 +104,7 @@ impl Caller {
             rights,
             origin,
             approval,
+            adopts_files: false,
             planning: Planning::default(),
         }
     }
@@ -418,6 +421,20 @@ pub(crate) async fn authenticate(
             Err(if is_session { session::ended() } else { unauthorized() })
         }
     }
+}
+
+/// Returns who has a valid `credential` and is not banned. Nothing is recorded, because a scrape must not lead to a ban.
+pub(crate) async fn recognize(api: &AdminApi, origin: Origin, credential: &Credential) -> Option<Caller> {
+    if api.ban_reason(origin).is_some() {
+        return None;
+    }
+
+    let (actor, rights) = match credential {
+        Credential::Missing | Credential::Malformed => return None,
+        Credential::Token(token) => verify_token(api, token).ok()?,
+        Credential::Session(token) => session::verify(api, token).await.ok()?,
+    };
+    Some(Caller::new(actor, rights, origin))
 }
 
 /// Fails if the client's address is banned. The health and metrics routes do not check this, so that a banned load

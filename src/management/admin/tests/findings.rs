@@ -53,7 +53,7 @@ pub(super) async fn site() -> TestNode {
         (Kind::Account, "acme", json!({ "partner": "acme", "groups": ["senders"], "home": home("/acme") })),
         (Kind::Account, "hr.bob", json!({ "tenant": "hr" })),
         (Kind::Totp, "account:acme", json!({ "secret": "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ" })),
-        (Kind::IdentityProvider, "corp", json!({ "type": "http", "url": "https://example.org/" })),
+        (Kind::IdentityProvider, "corp", json!({ "type": "http", "allowed_groups": "any", "url": "https://example.org/" })),
         (Kind::Service, "sftp", json!({ "type": "sftp", "port": 2222, "host_keys": ["live"], "user_authorities": ["ca"], "gateways": ["dmz"] })),
         (Kind::Service, "web", json!({ "type": "https", "port": 443, "tls": { "certificates": ["web"] } })),
         (Kind::BackupSchedule, "daily", json!({ "storage": "backups", "folder": "/daily", "passphrase": "correct horse battery staple" })),

@@ -185,3 +185,23 @@ fn every_list_is_classified() {
         "use `AllowList` or `x-any-if-empty`, or add these to `plain_lists`: {unknown:?}"
     );
 }
+
+#[tokio::test]
+async fn new_provider_must_say_whom_it_admits() {
+    let node = TestNode::new();
+    let path = "/api/v1/identity-providers/corp";
+    let mut provider = json!({ "type": "http", "url": "https://example.org/" });
+
+    let refusal = node.request("PUT", path, &[], &spec(&provider)).await;
+    assert_eq!(refusal.status, 422, "{}", refusal.text);
+    assert!(refusal.text.contains("spec.allowed_groups"), "{}", refusal.text);
+
+    provider["allowed_groups"] = json!("any");
+    node.put("identity-providers/corp", provider).await;
+    // The file of a provider that admits everyone already needs no change.
+    node.put(
+        "identity-providers/corp",
+        json!({ "type": "http", "url": "https://example.org/new" }),
+    )
+    .await;
+}

@@ -1,4 +1,4 @@
-//! The warning about the files that an account gets with its home.
+//! The files that an account gets with its home.
 
 use std::io;
 use std::sync::Arc;
@@ -12,6 +12,8 @@ use argosy_model::path::VirtualPath;
 use futures_util::future::{self, BoxFuture};
 
 use super::*;
+
+const ADOPT: &str = "argosy-adopt-files: true";
 
 /// A storage on which the name of a folder decides what it contains.
 struct FakeFiles;
@@ -71,7 +73,7 @@ fn account(folder: &str) -> Value {
 }
 
 #[tokio::test]
-async fn dry_run_and_response_warn_of_files_in_a_new_home() {
+async fn files_in_a_new_home_must_be_adopted() {
     const HAS_FILES: &str = "already has files";
     const UNCHECKED: &str = "could not be checked";
     let node = site().await;
@@ -87,7 +89,14 @@ async fn dry_run_and_response_warn_of_files_in_a_new_home() {
         ("/broken", Some(UNCHECKED)),
     ] {
         for url in ["/api/v1/accounts/bob?dry_run=true", "/api/v1/accounts/bob"] {
-            let response = node.request("PUT", url, &[], &spec(&account(folder))).await;
+            if expected == Some(HAS_FILES) {
+                let refusal = node.request("PUT", url, &[], &spec(&account(folder))).await;
+                assert_eq!(refusal.status, 422, "{}", refusal.text);
+                assert!(refusal.text.contains(HAS_FILES), "{}", refusal.text);
+            }
+
+            let headers: &[&str] = if expected == Some(HAS_FILES) { &[ADOPT] } else { &[] };
+            let response = node.request("PUT", url, headers, &spec(&account(folder))).await;
             let text = response.text;
             assert_eq!(response.status, 200, "{text}");
             let found = [HAS_FILES, UNCHECKED].into_iter().find(|part| text.contains(*part));
@@ -107,6 +116,7 @@ async fn bulk_creation_counts_the_homes_that_it_does_not_name() {
         objects.push(json!({ "kind": "account", "name": name, "spec": fields }));
     }
     let document = json!({ "objects": objects }).to_string();
-    let response = node.request("POST", "/api/v1/apply", &[], &document).await;
+    assert_eq!(node.request("POST", "/api/v1/apply", &[], &document).await.status, 422);
+    let response = node.request("POST", "/api/v1/apply", &[ADOPT], &document).await;
     assert!(response.text.contains("2 more findings"), "{}", response.text);
 }

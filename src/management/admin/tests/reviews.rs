@@ -234,7 +234,8 @@ async fn tenant_is_warned_that_a_change_reaches_the_users_of_a_provider() {
     let node = TestNode::new();
     node.put("tenants/finance", json!({})).await;
     node.put("groups/finance.staff", json!({ "tenant": "finance" })).await;
-    let provider = json!({ "type": "http", "url": "https://example.org/", "groups": ["finance.staff"] });
+    let provider =
+        json!({ "type": "http", "allowed_groups": "any", "url": "https://example.org/", "groups": ["finance.staff"] });
     node.put("identity-providers/corp", provider).await;
     let token = create_administrator(&node, "fiona", "operator").await;
     node.put(

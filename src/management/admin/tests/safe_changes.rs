@@ -44,7 +44,7 @@ async fn operator_cannot_reach_restricted_storages_or_backups() {
     node.put("groups/staff", json!({ "groups": ["everyone"] })).await;
     node.put("bans/clerk", json!({ "account": "clerk" })).await;
     node.put("groups/external", json!({ "required_auth": "key" })).await;
-    let provider = json!({ "type": "http", "url": "https://portal.example.org", "groups": ["external"],
+    let provider = json!({ "type": "http", "allowed_groups": "any", "url": "https://portal.example.org", "groups": ["external"],
         "group_mappings": [{ "external": "Finance", "groups": ["finance"] }] });
     node.put("identity-providers/portal", provider).await;
     let mut taken_over = home("payroll", "/clerk");
@@ -122,12 +122,12 @@ async fn changed_endpoint_needs_the_secret_again() {
         (
             "identity-providers",
             "bind_password",
-            json!({ "type": "ldap", "preset": "openldap", "servers": ["ldaps://HOST"], "base_dn": "dc=a", "bind_dn": "cn=a" }),
+            json!({ "type": "ldap", "allowed_groups": "any", "preset": "openldap", "servers": ["ldaps://HOST"], "base_dn": "dc=a", "bind_dn": "cn=a" }),
         ),
         (
             "identity-providers",
             "client_secret",
-            json!({ "type": "oidc", "issuer": "https://HOST", "client_id": "a" }),
+            json!({ "type": "oidc", "allowed_groups": "any", "issuer": "https://HOST", "client_id": "a" }),
         ),
         (
             "event-handlers",

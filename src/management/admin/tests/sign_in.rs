@@ -145,7 +145,7 @@ impl Fixture {
 
     async fn put_provider(&self, name: &str, role: Option<&str>) {
         let mappings = Vec::from_iter(role.map(|role| json!({ "external": "admins", "admin_role": role })));
-        let spec = json!({ "type": "ldap", "preset": "openldap", "servers": ["ldaps://ldap.example.org"],
+        let spec = json!({ "type": "ldap", "allowed_groups": "any", "preset": "openldap", "servers": ["ldaps://ldap.example.org"],
             "base_dn": "dc=example", "bind_dn": "cn=argosy", "bind_password": "x", "group_mappings": mappings });
         self.node.put(&format!("identity-providers/{name}"), spec).await;
     }

@@ -85,7 +85,7 @@ impl Uploads {
         self.outboxes.search_if_due(&self.index, &round).await?;
 
         let mut findings = round.findings(&self.unfinished, self.outboxes.found());
-        findings.extend(self.unrouted.iter().filter_map(|file| round.of_unrouted(file)));
+        findings.extend(round.of_unrouted(&self.unrouted, self.outboxes.found()));
         findings.extend(
             self.archive
                 .iter()

@@ -1,4 +1,4 @@
-//! Finds the files that wait in the folders from which partners only download.
+//! Finds the files that wait in the folders of partners for someone to download them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use argosy_audit::tracking::Outbox;
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_model::access::{Access, Reach};
+use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{Kind, Object, Operation, Partner, View};
 use argosy_model::clock::UnixMillis;
@@ -45,14 +46,16 @@ impl Outboxes {
             return Ok(());
         }
 
-        let period = round.earliest(&[Cause::Uncollected])..round.now - COLLECTION_TIME;
+        let period = round.earliest(&[Cause::Uncollected, Cause::Unmatched])..round.now - COLLECTION_TIME;
         let partners = Vec::from_iter(round.view.partners.values().filter(|partner| partner.spec.enabled));
 
         let mut found = Vec::new();
         for partners in partners.chunks(PARTNERS_PER_QUERY) {
             let mut outboxes = Vec::new();
             for partner in partners {
-                outboxes.extend(outboxes_of(round.view, partner));
+                let collected = outboxes_of(round.view, partner);
+                outboxes.extend(unrouted_inboxes_of(round.view, partner, &collected));
+                outboxes.extend(collected);
             }
             found.extend(index.fill_outboxes(outboxes, period.clone()).await?);
         }
@@ -91,6 +94,7 @@ fn outboxes_of(view: &Arc<View>, partner: &Object<Partner>) -> Vec<Outbox> {
                 folder: reach.location.clone(),
                 excluded: inner.map(|other| other.location.clone()).collect(),
                 readers: readers.clone(),
+                is_unrouted: false,
                 files: Vec::new(),
             });
         }
@@ -101,6 +105,7 @@ fn outboxes_of(view: &Arc<View>, partner: &Object<Partner>) -> Vec<Outbox> {
             outboxes.push(Outbox {
                 readers: BTreeSet::from([folder.account.clone()]),
                 account: folder.account,
+                is_unrouted: false,
                 folder: folder.location,
                 excluded: Vec::new(),
                 files: Vec::new(),
@@ -109,4 +114,37 @@ fn outboxes_of(view: &Arc<View>, partner: &Object<Partner>) -> Vec<Outbox> {
     }
 
     outboxes
+}
+
+/// Returns the folders of `partner` to which it uploads, and which are neither a source nor among the `collected` ones.
+fn unrouted_inboxes_of(view: &Arc<View>, partner: &Object<Partner>, collected: &[Outbox]) -> Vec<Outbox> {
+    let senders = BTreeSet::from_iter(view.objects(Kind::Account).names_of_partner(&partner.name));
+    let is_unrouted = |reach: &Reach| {
+        let mut sources = view.folder_users(&reach.location, Relation::CONTAINING, &[Role::Source]);
+        let owner = view.partner_at(&reach.location);
+
+        reach.operations.contains(&Operation::Write)
+            && owner.is_some_and(|owner| owner.id == partner.id)
+            && sources.next().is_none()
+    };
+
+    let mut inboxes = Vec::<Outbox>::new();
+    for account in senders.iter().filter_map(|name| view.account(name.as_str())) {
+        let all = Access::new(view.clone(), account.clone()).reach();
+
+        for reach in all.into_iter().filter(is_unrouted) {
+            let covers = |other: &Outbox| reach.location.is_within(&other.folder);
+            if !inboxes.iter().chain(collected).any(covers) {
+                inboxes.push(Outbox {
+                    account: account.name.clone(),
+                    folder: reach.location,
+                    excluded: collected.iter().map(|outbox| outbox.folder.clone()).collect(),
+                    readers: senders.clone(),
+                    is_unrouted: true,
+                    files: Vec::new(),
+                });
+            }
+        }
+    }
+    inboxes
 }

@@ -118,7 +118,7 @@ impl<'a> Round<'a> {
             }
         }
 
-        for outbox in outboxes {
+        for outbox in outboxes.iter().filter(|outbox| !outbox.is_unrouted) {
             let Some(subject) = self.collector(outbox) else {
                 continue;
             };
@@ -130,19 +130,41 @@ impl<'a> Round<'a> {
         findings
     }
 
-    /// Returns the finding for a file in a lost source, unless that is a source again.
-    pub fn of_unrouted(&self, file: &UnroutedFile) -> Option<Finding<'a>> {
-        let partner = self.view.partners.get(&file.partner.name)?;
-        if !partner.spec.enabled || is_in_source(self.view, &file.placed.copy.location) {
+    /// Returns the findings for the files of partners that no transfer takes: those in a `lost` source, and the uploads that
+    /// have stayed in `inboxes` for long.
+    pub fn of_unrouted(&self, lost: &[UnroutedFile], inboxes: &[Outbox]) -> Vec<Finding<'a>> {
+        let mut findings = Vec::new();
+        for file in lost {
+            let detail = "the transfer of its folder was deleted or given another source";
+            findings.extend(self.of_untaken(&file.partner.name, &file.placed, self.delay(), detail));
+        }
+
+        for inbox in inboxes.iter().filter(|inbox| inbox.is_unrouted) {
+            let Some(partner) = self.view.partner_of(Kind::Account, inbox.account.as_str()) else {
+                continue;
+            };
+            let is_new = |placed: &&Placement| lost.iter().all(|file| file.placed != **placed);
+            for placed in inbox.files.iter().filter(is_new) {
+                let detail = "its folder has no route, and nobody has collected it for 3 days";
+                findings.extend(self.of_untaken(&partner.name, placed, COLLECTION_TIME, detail));
+            }
+        }
+        findings
+    }
+
+    /// Returns the finding for a file of `partner`, unless it is in a source by now.
+    fn of_untaken(&self, partner: &Name, placed: &Placement, delay: Duration, detail: &str) -> Option<Finding<'a>> {
+        let partner = self.view.partners.get(partner)?;
+        if !partner.spec.enabled || is_in_source(self.view, &placed.copy.location) {
             return None;
         }
 
         let subject = Subject {
             partner: Some(partner.name.clone()),
-            ..self.subject(&file.partner, None)?
+            ..self.subject(&ObjectKey::new(Kind::Partner, &partner.name), None)?
         };
-        let mut finding = self.of_placement(Cause::Unmatched, &subject, &file.placed, self.delay())?;
-        finding.symptom.detail = Message::new("the transfer of its folder was deleted or given another source");
+        let mut finding = self.of_placement(Cause::Unmatched, &subject, placed, delay)?;
+        finding.symptom.detail = Message::new(detail);
         Some(finding)
     }
 

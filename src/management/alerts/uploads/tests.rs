@@ -369,6 +369,10 @@ async fn alerts_open_and_last_across_failovers() {
         ),
         ("infect:in/a", &[(0, "infected open"), (20_000, "")]),
         (
+            "store:in/a arrive:in/a",
+            &[(4_000, ""), (5_000, "unmatched open"), (20_000, "unmatched open")],
+        ),
+        (
             "deliver:out/a",
             &[(4_000, ""), (5_000, "uncollected open"), (20_000, "uncollected open")],
         ),

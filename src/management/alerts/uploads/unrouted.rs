@@ -1,6 +1,6 @@
 //! Finds the files in the folders of partners whose transfer was deleted or given another source.
 //!
-//! A folder that has never been a source, or has not been one for a while, is where its files are meant to stay.
+//! `outboxes` finds those in a folder that has never been a source, from which another program may collect them, much later.
 
 use std::sync::Arc;
 

@@ -68,6 +68,8 @@ struct Manifest {
     expected: Vec<Value>,
     requires: Vec<Value>,
     folders: Folders,
+    /// Whether the file has the effect of `--adopt-files`, as an import does.
+    adopts_files: bool,
     /// The `origin` of each document, or null if it is not an export.
     origins: Vec<Value>,
 }
@@ -130,6 +132,9 @@ impl Run for ApplyArgs {
             ..error
         })?;
 
+        if manifest.adopts_files {
+            context.client.adopt_files();
+        }
         let merging = self.merging(&manifest);
         let mut body = merging.clone();
         body[field!(ApplyDocument, objects)] = json!(manifest.objects);
@@ -352,9 +357,7 @@ impl Manifest {
     /// Parses a stream of YAML (or JSON) documents. Each entry of a top-level list is one object.
     fn parse(text: &str) -> Result<Self, CliError> {
         let mut manifest = Self::default();
-        for document in serde_yaml_ng::Deserializer::from_str(text) {
-            let value = Value::deserialize(document)
-                .map_err(|error| CliError::failed("invalid JSON or YAML").with_source(error))?;
+        for value in super::yaml::parse(text)? {
             manifest.origins.push(value[field!(ApplyDocument, origin)].clone());
             match value {
                 Value::Null => {}
@@ -398,6 +401,12 @@ impl Manifest {
             for (account, paths) in Folders::deserialize(folders).map_err(|error| invalid.with_source(error))? {
                 self.folders.entry(account).or_default().extend(paths);
             }
+        }
+
+        match map.remove("adopt_files") {
+            None => {}
+            Some(Value::Bool(adopts)) => self.adopts_files |= adopts,
+            Some(_) => return Err(CliError::failed("`adopt_files` must be `true` or `false`")),
         }
 
         // Ignore export and pagination metadata.

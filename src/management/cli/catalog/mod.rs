@@ -5,3 +5,4 @@ mod batches;
 pub mod export;
 pub mod history;
 mod rollback;
+pub(crate) mod yaml;

@@ -14,11 +14,12 @@ pub mod target;
 pub mod trust;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use argosy_api::Operation;
 use argosy_api::operation::Request;
+use argosy_api::options::ADOPT_FILES_HEADER;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Method, Response};
@@ -40,6 +41,8 @@ pub struct Client {
     retry_timeout: Duration,
     /// Headers that are added to every request except reads.
     change_headers: Vec<(String, String)>,
+    /// Whether changes give accounts the files that their new homes already have.
+    adopts_files: AtomicBool,
     /// The index of the endpoint at which the next stream starts.
     stream_start: AtomicUsize,
     /// The index of the endpoint that has answered the latest request.
@@ -73,6 +76,11 @@ struct Attempts {
 }
 
 impl Client {
+    /// Lets all further changes give accounts the files that their new homes already have.
+    pub fn adopt_files(&self) {
+        self.adopts_files.store(true, Ordering::Relaxed);
+    }
+
     /// Creates a client that tries `endpoints` in order. Each request opens a new connection.
     pub fn new(endpoints: Vec<Endpoint>, remote: Option<RemoteConfig>) -> Self {
         Self {
@@ -80,6 +88,7 @@ impl Client {
             remote,
             retry_timeout: limits::RETRY_TIMEOUT,
             change_headers: Vec::new(),
+            adopts_files: AtomicBool::new(false),
             stream_start: AtomicUsize::new(0),
             answered: AtomicUsize::new(0),
         }
@@ -103,6 +112,9 @@ impl Client {
     ) -> Result<Reply<T>, CliError> {
         if request.method != Method::GET {
             request.headers.extend(self.change_headers.iter().cloned());
+            if self.adopts_files.load(Ordering::Relaxed) {
+                request.headers.push((ADOPT_FILES_HEADER.to_owned(), true.to_string()));
+            }
         }
         let Reply { value, json } = self.send(&request).boxed_local().await?;
         match decode(&value) {

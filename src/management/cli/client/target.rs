@@ -39,6 +39,9 @@ pub struct GlobalArgs {
     /// The reason for a change, for the history; required if the change needs approval
     #[arg(long, global = true, value_name = "TEXT", help_heading = "Global options")]
     pub reason: Option<String>,
+    /// Give an account the files that its new home already has; without this, such a change is refused
+    #[arg(long, global = true, help_heading = "Global options")]
+    pub adopt_files: bool,
     /// On a node, make a change without the approval that it needs; requires --reason, and raises an alert
     #[arg(long, global = true, help_heading = "Global options")]
     pub emergency_override: bool,
@@ -66,6 +69,7 @@ impl GlobalArgs {
         let change_headers = headers.map(|(name, value)| (name.to_owned(), value)).collect();
         Ok(Client {
             change_headers,
+            adopts_files: self.adopt_files.into(),
             ..self.select_target()?
         })
     }

@@ -25,10 +25,11 @@ pub enum JobCommand {
     ///
     /// Event handlers stop too, and later continue where they stopped. Clients are not affected.
     Pause,
-    /// Let paused jobs run again
+    /// Let paused jobs run again, or a restored cluster take over
     ///
-    /// A restore or a recovery pauses all jobs. Do not resume them on a test copy of a cluster, because they would use the
-    /// same storages and external services as the original.
+    /// After a restore or a recovery, a cluster only reads its storages and connects to nobody until this command. It is
+    /// refused while a node of the original cluster is using one of the storages, and first repeats the revocations
+    /// that the original has made since the backup.
     Resume,
 }
 
@@ -37,7 +38,14 @@ impl Run for JobCommand {
         match self {
             Self::List => list(context).await,
             Self::Pause => context.print("jobs paused", &context.call(PauseJobs {}).await?.json),
-            Self::Resume => context.print("jobs resumed", &context.call(ResumeJobs {}).await?.json),
+            Self::Resume => {
+                let resumed = context.call(ResumeJobs {}).await?;
+                let mut message = "jobs resumed".to_owned();
+                for object in &resumed.withdrawn {
+                    message += &format!("\n{object} has lost the access that the original cluster had revoked");
+                }
+                context.print(&message, &resumed.json)
+            }
         }
     }
 }

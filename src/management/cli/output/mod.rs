@@ -2,7 +2,6 @@
 
 pub mod describe;
 pub mod diff;
-mod yaml;
 
 use std::io::Write;
 
@@ -74,7 +73,7 @@ pub fn render(format: Format, value: &Value) -> Result<String, CliError> {
         Format::Json => serde_json::to_string_pretty(value)
             .map(|text| argosy_util::text::replace_hidden(&text, escape_in_json) + "\n")
             .map_err(|error| CliError::failed("failed to serialize the output as JSON").with_source(error)),
-        Format::Yaml => Ok(yaml::to_string(value)),
+        Format::Yaml => Ok(argosy_api::yaml::to_string(value)),
     }
 }
 
@@ -285,16 +284,13 @@ mod tests {
 
     #[test]
     fn consecutive_values_parse_as_separate_documents() {
-        use serde::Deserialize;
-
         let values = [json!({ "revision": 1 }), json!({ "revision": 2 })];
         let render_all = |format| {
             let render_one = |value| document_separator(format).to_owned() + &render(format, value).unwrap();
             values.iter().map(render_one).collect::<String>()
         };
         let yaml = render_all(Format::Yaml);
-        let parsed = serde_yaml_ng::Deserializer::from_str(&yaml).map(|document| Value::deserialize(document).unwrap());
-        assert_eq!(parsed.collect::<Vec<_>>(), values);
+        assert_eq!(crate::catalog::yaml::parse(&yaml).unwrap(), values);
         let json = render_all(Format::Json);
         let parsed = serde_json::Deserializer::from_str(&json).into_iter::<Value>();
         assert_eq!(parsed.map(Result::unwrap).collect::<Vec<_>>(), values);

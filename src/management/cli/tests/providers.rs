@@ -10,6 +10,7 @@ objects:
   name: portal
   spec:
     type: http
+    allowed_groups: any
     url: "http://127.0.0.1:9001/login"
     allow_private_network: true
     home: {storage: files, folder: "/external/{username}"}
@@ -24,7 +25,7 @@ async fn manages_identity_providers() {
     let create = format!(
         "identity-provider create corp --type ldap --preset openldap --ldap-server ldaps://ldap.example.org \
          --base-dn dc=example --bind-dn cn=argosy --bind-password-file {password} --home-storage files \
-         --home-folder /corp/{{username}}"
+         --home-folder /corp/{{username}} --allowed-group any"
     );
     server.run(&create, 0);
     server.run("identity-provider set corp --max-sessions 2", 0);

@@ -159,6 +159,11 @@ impl Submission {
         if is_allow_list(schema) {
             let was_any = !value.is_array();
             let checked = self.get(&format!("{path}.$any")).map(|checked| checked == "true");
+            // The API asks for a decision about such a list.
+            let is_blank = self.get(path).is_none_or(|text| text.trim().is_empty());
+            if schema["x-explicit"] == true && value.is_null() && checked != Some(true) && is_blank {
+                return Value::Null;
+            }
             if checked.unwrap_or_else(|| was_any && !self.contains(path)) {
                 return if checked.is_some() { ANY.into() } else { value };
             }

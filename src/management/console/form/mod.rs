@@ -43,5 +43,5 @@ pub fn compact_spec(kind: Kind, spec: &Value) -> Value {
 /// Returns an object without its secrets, as a document for `argosy apply`.
 pub fn to_yaml(kind: Kind, name: &str, spec: &Value) -> String {
     let object = json!({ "kind": kind, "name": name, "spec": compact_spec(kind, spec) });
-    serde_yaml_ng::to_string(&object).unwrap_or_default()
+    argosy_api::yaml::to_string(&object)
 }

@@ -245,7 +245,8 @@ impl<'a> Builder<'a> {
         widget.help = hint(&schema.text("description"), &widget.label);
         widget.is_required = schema.flag("x-required");
         widget.switch = has_switch(schema).then_some(!value.is_null());
-        widget.any = is_allow_list(schema).then_some(!value.is_array());
+        let is_undecided = value.is_null() && schema.flag("x-explicit");
+        widget.any = is_allow_list(schema).then_some(!value.is_array() && !is_undecided);
         widget.accepts = schema["x-drop"].as_str().map(str::to_owned);
         widget.is_folded = schema.flag("x-folded") && !widget.is_required;
         let is_blank = [Value::Null, json!(""), json!([]), json!([""]), json!({})].contains(value);

@@ -10,6 +10,7 @@ use argosy_api::changes::AccessReview;
 use argosy_api::findings::Finding;
 
 use crate::api::{REASON_FIELD, write_options};
+use crate::carried_form;
 use crate::diff::ObjectDiff;
 use crate::prelude::*;
 use crate::review::{self, Review};
@@ -163,6 +164,7 @@ struct Requested<'a> {
 #[template(path = "approvals/reason.html")]
 struct ReasonPage<'a> {
     ctx: &'a Context,
+    form: String,
 }
 
 /// Returns the response to a change that was not saved because it needs approval, if that is what `error` says.
@@ -174,7 +176,9 @@ pub fn interrupt(ctx: &Context, error: &Error) -> Option<Result> {
         (ProblemCode::ApprovalPending, Some(id)) => Some(Ok(
             ctx.redirect(&format!("{PAGE}/{id}"), "The change waits for approval")
         )),
-        (ProblemCode::ReasonRequired, _) if !ctx.is_script() => Some(render(&ReasonPage { ctx })),
+        (ProblemCode::ReasonRequired, _) if !ctx.is_script() => {
+            Some(carried_form::pack(ctx, REASON_FIELD).and_then(|form| render(&ReasonPage { ctx, form })))
+        }
         _ => None,
     }
 }

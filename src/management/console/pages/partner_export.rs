@@ -63,7 +63,7 @@ async fn download(ctx: &Context, names: &[Name]) -> Result {
     }
 
     let mut text = export.header(names);
-    text += &serde_yaml_ng::to_string(&export.document()).map_err(Error::internal)?;
+    text += &argosy_api::yaml::to_string(&export.document());
 
     let stem = if others.is_empty() { name.as_str() } else { "partners" };
     let disposition = format!("attachment; filename=\"{}.yaml\"", encode(stem));

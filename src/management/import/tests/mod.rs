@@ -744,11 +744,47 @@ const SFTPPLUS_6: &str = "[server]\numask = 022\n[services/1]\ntype = ssh\nport 
     default_permissions = allow-read\npath_permissions =\n  /in/*, allow-write\n\
     [accounts/1]\nname = ann\ngroup = 1\nhome_folder_path = /srv/ann\ndefault_permissions = inherit\npath_permissions =\n";
 
+/// Removes each option of an INI file that a later one replaces.
+fn keep_last_options(text: &str) -> String {
+    let mut section = "";
+    let mut entries = Vec::<(String, String)>::new();
+    for line in text.split_inclusive('\n') {
+        if line.starts_with('[') {
+            section = line;
+        }
+        match line.split_once('=') {
+            _ if line.starts_with(' ') => entries.last_mut().unwrap().1 += line,
+            Some((option, _)) => {
+                let key = format!("{section}{}", option.trim());
+                entries.retain(|(other, _)| *other != key);
+                entries.push((key, line.to_owned()));
+            }
+            None => entries.push((String::new(), line.to_owned())),
+        }
+    }
+    entries.into_iter().map(|(_, lines)| lines).collect()
+}
+
+#[test]
+fn sftpplus_option_that_is_repeated_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    write(
+        folder.path(),
+        "server.ini",
+        "[accounts/1]\nenabled = No\nEnabled = Yes\n",
+    );
+    let error = sftpplus::read(&folder.path().join("server.ini"), folder.path())
+        .err()
+        .unwrap();
+    assert!(error.message.contains("line 3"), "{error}");
+}
+
 /// Converts `SFTPPLUS_6` and `more`, with the unrelated account `bob`.
 fn sftpplus_with(more: &str) -> Converted {
     let folder = tempfile::tempdir().unwrap();
     let bob = "[groups/2]\nname = h\n[accounts/2]\nname = bob\ngroup = 2\nhome_folder_path = /srv/bob\n";
-    let text = format!("\u{feff}{SFTPPLUS_6}{bob}{more}\n").replace('\n', "\r\n");
+    let text = keep_last_options(&format!("{SFTPPLUS_6}{bob}{more}\n"));
+    let text = format!("\u{feff}{text}").replace('\n', "\r\n");
     write(folder.path(), "server.ini", &text);
     Converted::of(sftpplus::read(&folder.path().join("server.ini"), folder.path()))
 }

@@ -135,6 +135,7 @@ impl ConnectionHandler {
     /// Returns the context for a password change on this connection.
     fn password_change_context(&self) -> PasswordChangeContext<'_> {
         PasswordChangeContext {
+            choice: Default::default(),
             previous: self.login.partial_principal(),
             second_factor: self.login.second_factor,
             service: &self.service.name,

@@ -127,8 +127,9 @@ impl Subsystem {
         let channel = outlet.channel;
         let inbox = Inbox::new(flow.clone());
 
+        let is_paramiko = version.starts_with(b"SSH-2.0-paramiko");
         let serving = sftp::serve(sftp::SftpChannel {
-            vfs: node.vfs.for_client().with_resume(),
+            vfs: node.vfs.for_client().with_resume().with_confirmed_uploads(is_paramiko),
             session: session.clone(),
             clock: node.clock.clone(),
             inbox: inbox.clone(),

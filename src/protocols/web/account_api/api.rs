@@ -7,7 +7,7 @@
 use std::sync::{Arc, LazyLock};
 
 use argosy_auth::self_service::key_fingerprint;
-use argosy_auth::{NewKey, PasswordChangeError, SelfServiceError};
+use argosy_auth::{NewKey, PasswordChangeError, PasswordChoice, SelfServiceError};
 use argosy_model::catalog::{Account, AuthorizedKey, Object};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::SessionId;
@@ -318,13 +318,21 @@ async fn change_password(call: &Call<'_>, request: ChangePassword) -> Result<(),
     let Call { connection, head, .. } = *call;
     let _busy = connection.mark_busy();
     let new = Zeroizing::new(request.new);
+    let choice = PasswordChoice {
+        revokes_keys_and_tokens: request.revoke_keys_and_tokens,
+        keeps_links: request.keep_links,
+    };
 
     let (changed, name) = match (auth::basic_credentials(&head.headers), call.session, request.password) {
-        (Some((name, old)), ..) => (auth::change_basic_password(connection, &name, &old, new).await, name),
+        (Some((name, old)), ..) => (
+            auth::change_basic_password(connection, &name, &old, new, choice).await,
+            name,
+        ),
         (None, Some(session), Some(old)) => {
             let name = session.account().to_string();
             let second_factor = session.principal.second_factor;
-            let changed = auth::change_password(connection, &name, Zeroizing::new(old), new, second_factor).await;
+            let changed =
+                auth::change_password(connection, &name, Zeroizing::new(old), new, second_factor, choice).await;
             (changed, name)
         }
         (None, ..) => {

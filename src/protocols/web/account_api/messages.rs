@@ -41,6 +41,12 @@ pub struct ChangePassword {
     pub new: String,
     /// The current password. Required unless Basic authentication is used.
     pub password: Option<String>,
+    /// Also revoke the SSH keys and tokens that the account has added itself.
+    #[serde(default)]
+    pub revoke_keys_and_tokens: bool,
+    /// Keep the account's share links.
+    #[serde(default)]
+    pub keep_links: bool,
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -197,6 +197,9 @@ pub struct CreateShare {
     /// Only the recipients can use the link, after they have entered a code that is sent to them.
     #[serde(default)]
     pub restricted: bool,
+    /// A link to a folder also covers the files that are added or changed later. Otherwise it can have 10,000 entries.
+    #[serde(default)]
+    pub include_later_files: bool,
 }
 
 #[derive(Serialize, JsonSchema)]

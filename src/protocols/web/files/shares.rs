@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_auth::SelfServiceError;
 use argosy_auth::shares::{NewShare, link_owner, owned_by};
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::tables::shares::{ShareSummary, ShareTarget, SharedFile, SharedVersion};
+use argosy_model::catalog::tables::shares::{FolderContents, ShareSummary, ShareTarget, SharedFile, SharedVersion};
 use argosy_model::endpoints::web_url;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
@@ -16,6 +16,7 @@ use http::{Method, StatusCode, header};
 use hyper::body::Incoming;
 use zeroize::Zeroizing;
 
+use super::archive::plan::collect_items;
 use super::messages::{CreateShare, CreatedShare, ShareKind, ShareList};
 use crate::account_api::api::error_response;
 use crate::connection::Connection;
@@ -92,6 +93,29 @@ pub async fn current_version(
     Ok(file_version(&file.attributes_at_open().await?))
 }
 
+/// Returns what the `folders` have now.
+async fn list_contents(
+    connection: &Connection,
+    session: &Arc<Session>,
+    folders: &[VirtualPath],
+) -> Result<FolderContents, ErrorResponse> {
+    let items = match collect_items(&connection.vfs, session, folders.to_vec()).await {
+        Ok(items) if items.len() <= FolderContents::MAX_ENTRIES => items,
+        Ok(_) | Err((_, VfsError::Limit(_))) => {
+            return Err(invalid(
+                "This folder has more than 10,000 entries. Send a subfolder, or include the files that are added later",
+            ));
+        }
+        Err((_, error)) => return Err(Box::new(status::error_response(&error, session))),
+    };
+
+    let mut contents = FolderContents::default();
+    for item in &items {
+        contents.insert(&item.path, item.listed_version());
+    }
+    Ok(contents)
+}
+
 fn invalid(message: &str) -> ErrorResponse {
     error_response(SelfServiceError::Invalid(message.into()))
 }
@@ -115,12 +139,18 @@ async fn create(
         paths => inspect_files(connection, session, &request, paths).await?,
     };
 
+    let contents = match target {
+        ShareTarget::Folder if !request.include_later_files => Some(list_contents(connection, session, &paths).await?),
+        _ => None,
+    };
+
     request.recipients.sort();
     request.recipients.dedup();
     let default_uses = matches!(request.kind, ShareKind::Upload).then_some(DEFAULT_SHARE_UPLOADS);
     let new = NewShare {
         path: shared_ancestor(&paths),
         target,
+        contents,
         lifetime: request.lifetime,
         password: request.password.map(Zeroizing::new),
         max_uses: request.max_uses.map(NonZeroU32::get).or(default_uses),

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use argosy_auth::self_service::{check_not_locked, key_fingerprint};
 use argosy_auth::totp::TotpUser;
-use argosy_auth::{PasswordChangeError, SelfServiceError};
+use argosy_auth::{PasswordChangeError, PasswordChoice, SelfServiceError};
+use argosy_model::catalog::AuthorizedKey;
+use argosy_model::catalog::tables::shares::ShareSummary;
 use argosy_model::catalog::{Account, CredentialKind, inherit};
 use argosy_model::endpoints::{self, Endpoint};
 use argosy_model::ids::Name;
@@ -118,11 +120,19 @@ struct AccountPage<'a> {
     /// Whether adding a key or token requires the password.
     asks_for_password: bool,
     password_rules: String,
+    /// The links that a change of the password ends.
+    links: Vec<ShareSummary>,
     /// The number of unused recovery codes, or `None` if the user has no second factor.
     recovery_codes: Option<usize>,
 }
 
 impl AccountPage<'_> {
+    /// Returns the keys that were added with the account's password, perhaps by a thief.
+    fn own_keys(&self) -> Vec<&AuthorizedKey> {
+        let keys = self.account.keys.iter();
+        keys.filter(|key| self.account.is_self_added(key)).collect()
+    }
+
     /// Returns the reason why the account cannot change this type of credential, if there is one.
     fn locked(&self, credential: CredentialKind) -> Option<SelfServiceError> {
         check_not_locked(self.account, credential).err()
@@ -214,6 +224,7 @@ impl<'a> AccountContext<'a> {
             current: &self.web_session,
             asks_for_password: self.guard.session().principal.credential.has_password(),
             password_rules: inherit::password_rules(&view, &account.spec).describe(),
+            links: crate::files::shares::list(self.connection, self.guard.session()).unwrap_or_default(),
         };
 
         render(&page, status)
@@ -296,7 +307,11 @@ async fn change_password(context: &AccountContext<'_>, form: &Query) -> Response
 
     let old = Zeroizing::new(field(form, "password"));
     let second_factor = context.guard.session().principal.second_factor;
-    let principal = match auth::change_password(connection, account.as_str(), old, new, second_factor).await {
+    let choice = PasswordChoice {
+        revokes_keys_and_tokens: form.get("keep_keys_and_tokens").is_none(),
+        keeps_links: form.get("keep_links").is_some(),
+    };
+    let principal = match auth::change_password(connection, account.as_str(), old, new, second_factor, choice).await {
         Ok(principal) => principal,
         Err(PasswordChangeError::Auth(error)) => {
             auth::record_failed_password(connection, account.as_str(), (&error).into());

@@ -158,7 +158,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
         }
 
         let verified = second_factor::verified_in(connection, &ticket, &name);
-        match auth::change_password(connection, &name, password.clone(), new, verified).await {
+        match auth::change_password(connection, &name, password.clone(), new, verified, Default::default()).await {
             Ok(principal) => Ok((principal, "password")),
             Err(PasswordChangeError::Policy(violations)) => {
                 let text = format!("The new password {}.", violations.join("; it "));

@@ -469,7 +469,13 @@ impl SourcePath {
                 .hold_quota(target, parse_version(version)?.size, false, None)
                 .or_fault(archive)
                 .await?;
-            self.copy_to(&content, archive, target).await?;
+
+            // An undo of the partner's deletion may have brought an earlier copy back meanwhile.
+            if let Err(fault) = self.copy_to(&content, archive, target).await
+                && !archive.has_file(target).or_fault(archive).await?
+            {
+                return Err(fault);
+            }
         }
 
         // Otherwise the event says where the source itself has gone.

@@ -19,6 +19,7 @@ pub(super) fn share(id: &str, expires_at: i64) -> Share {
         message: String::new(),
         recipients: Vec::new(),
         restricted: false,
+        contents: None,
         downloaded_at: None,
         account: name("alice"),
         path: VirtualPath::root(),

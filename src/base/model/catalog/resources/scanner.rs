@@ -38,7 +38,7 @@ pub struct Scanner {
     /// What happens to a file that could not be scanned.
     #[schemars(extend("x-label" = "If it fails"))]
     pub on_failure: ScanFailurePolicy,
-    /// Where infected files are kept. Without it, they are deleted.
+    /// Where infected files are kept. Without it, they are only in the archive.
     #[schemars(extend("x-flag-prefix" = "quarantine"))]
     pub quarantine: Option<Quarantine>,
     /// The type of the scanner, with the fields of that type.

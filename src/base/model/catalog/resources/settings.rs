@@ -64,7 +64,7 @@ pub struct Settings {
     #[default(TimeSpan::hours(8))]
     #[schemars(extend("x-min" = "1m", "x-max" = "30d", "x-label" = "Length of an administrator's session"))]
     pub admin_session_lifetime: TimeSpan,
-    /// The networks that can read `/metrics`, which names transfers and storages. With `any`, a cluster that has tenants asks for a token.
+    /// The networks that can read `/metrics`, with the names of partners and transfers. With `any`, names need a token.
     #[schemars(length(max = 100))]
     pub metrics_networks: AllowList<Network>,
     /// Password policy for accounts.

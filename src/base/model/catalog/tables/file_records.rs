@@ -128,6 +128,16 @@ pub struct Progress {
     pub finished: Option<UnixMillis>,
     /// A hash of the connection that has used the file last, until that has ended.
     pub connection: Option<u64>,
+    /// Whether it ends on a whole write of a client that checks each finished upload, and has not checked this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
+}
+
+impl Progress {
+    /// Returns whether the upload ends where a cancelled one does.
+    pub fn looks_cancelled(&self) -> bool {
+        self.has_arrived && (self.is_unconfirmed || crate::hold::looks_cancelled(self.size))
+    }
 }
 
 /// Since when no record has been lost. Content without a record that is younger was never acknowledged.
@@ -433,6 +443,7 @@ mod tests {
                     used: now,
                     finished: None,
                     connection: Some(7),
+                    is_unconfirmed: false,
                 },
                 is_held: false,
                 node: NodeId(1),

@@ -112,7 +112,8 @@ pub struct Pause {
     pub reason: String,
     /// The time at which the jobs were paused.
     pub since: UnixMillis,
-    /// Whether a restore has paused them. The original cluster may still be running, so no node connects to a gateway.
+    /// Whether a restore or recovery has paused them. The original cluster may still be running, so this one only reads its
+    /// storages, and connects to no partner, gateway or mail server.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restore: bool,
 }
@@ -310,8 +311,16 @@ impl OperationalOp {
     }
 }
 
+/// Explains why a cluster that [may be a copy](OperationalState::may_be_copy) refuses something.
+pub fn standby_reason() -> argosy_util::error::Message {
+    argosy_util::error::Message::hinted(
+        "this cluster was restored or recovered, so it changes no file and connects to nobody",
+        "to let it take over, run `argosy node job resume`",
+    )
+}
+
 impl OperationalState {
-    /// Returns whether the cluster was restored from a backup, and its jobs have not been resumed since.
+    /// Returns whether the cluster was restored or recovered, and has not taken over since.
     pub fn may_be_copy(&self) -> bool {
         self.pause.as_ref().is_some_and(|pause| pause.is_restore)
     }

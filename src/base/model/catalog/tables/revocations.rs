@@ -95,6 +95,13 @@ impl Revocations {
         self.table.get(key).map_or(&[], |records| records.revoked.as_slice())
     }
 
+    /// Iterates over the records of all names.
+    pub fn all(&self) -> impl Iterator<Item = (&ObjectKey, &[Revoked])> {
+        self.table
+            .iter()
+            .map(|(key, records)| (key, records.revoked.as_slice()))
+    }
+
     /// Returns the revision of the last change to those records.
     pub fn revision_of(&self, key: &ObjectKey) -> Option<u64> {
         self.table.get(key).map(|records| records.revision)
@@ -244,6 +251,28 @@ impl Spec {
         digests
     }
 
+    /// Returns the spec of an account, administrator or API token without the `revoked` credentials, or `None` if it is one.
+    pub fn without_credentials(mut self, revoked: &BTreeSet<CredentialDigest>) -> Option<Self> {
+        let stays = |value: &[u8]| !revoked.contains(&CredentialDigest::of(value));
+        let is_revoked = |password: &mut PasswordHash| revoked.contains(&password.credential_digest());
+
+        match &mut self {
+            Self::Account(account) => {
+                account.password.take_if(is_revoked);
+                account.keys.retain(|key| stays(key.key.as_bytes()));
+                account.prune_self_added();
+                account.tokens.retain(|token| stays(&token.secret_hash));
+                account
+                    .certificates
+                    .retain(|rule| stays(&serde_json::to_vec(rule).unwrap_or_default()));
+            }
+            Self::Administrator(administrator) => drop(administrator.password.take_if(is_revoked)),
+            Self::ApiToken(token) if !stays(&token.secret_hash) => return None,
+            _ => {}
+        }
+        Some(self)
+    }
+
     /// Identifies the SSH principals of an account, and the authorities that a service trusts.
     pub fn trust_digests(&self) -> BTreeSet<CredentialDigest> {
         let digest = |list: &str, entry: &str| CredentialDigest::of(format!("{list}/{entry}"));
@@ -285,7 +314,7 @@ impl Spec {
     }
 
     /// Returns whether the spec is of a kind that admits logins, and is disabled.
-    fn has_logins_disabled(&self) -> bool {
+    pub(crate) fn has_logins_disabled(&self) -> bool {
         match self {
             Self::Account(account) => !account.enabled,
             Self::Administrator(administrator) => !administrator.enabled,

@@ -2,9 +2,11 @@
 //!
 //! Links are operational state. They have no history, so uses do not fill it and a rollback cannot restore a revoked link.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use argosy_state_machine::{Change, CodecError};
+use argosy_util::crypto::short_hash;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +27,7 @@ use crate::units::TimeSpan;
 pub enum ShareTarget {
     /// Download one version of each of these files.
     Download(Vec<SharedFile>),
-    /// List and download what a folder holds at the time.
+    /// List and download a folder, as far as [`Share::contents`] allows.
     Folder,
     /// Create new files in a folder.
     Upload {
@@ -85,6 +87,58 @@ pub struct SharedVersion {
     pub modified: UnixMillis,
 }
 
+/// The files and subfolders that a folder had when it was sent. Each has a short hash, so that a row stays small.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FolderContents {
+    files: BTreeSet<u32>,
+    folders: BTreeSet<u32>,
+}
+
+/// What tells a file in [`FolderContents`] from a later one of its name. Every storage lists these.
+#[derive(Debug, Clone, Copy)]
+pub struct ListedVersion {
+    /// The size in bytes.
+    pub size: u64,
+    /// The time of the last content change.
+    pub modified: UnixMillis,
+    /// The storage's version tag. Only its upper half counts, which changes when the file is replaced.
+    pub tag: u64,
+}
+
+impl FolderContents {
+    /// Maximum number of files and subfolders.
+    pub const MAX_ENTRIES: usize = 10_000;
+
+    /// Adds a file, or without a `version` a folder.
+    pub fn insert(&mut self, path: &VirtualPath, version: Option<ListedVersion>) {
+        let hashes = if version.is_some() {
+            &mut self.files
+        } else {
+            &mut self.folders
+        };
+        hashes.insert(Self::hash(path, version));
+    }
+
+    /// Returns whether [`insert`](Self::insert) was called with the same arguments.
+    pub fn contains(&self, path: &VirtualPath, version: Option<ListedVersion>) -> bool {
+        let hashes = if version.is_some() { &self.files } else { &self.folders };
+        hashes.contains(&Self::hash(path, version))
+    }
+
+    /// Returns the number of files.
+    pub fn file_count(&self) -> usize {
+        self.files.len()
+    }
+
+    fn hash(path: &VirtualPath, version: Option<ListedVersion>) -> u32 {
+        // A bucket has milliseconds in its listings, but not in its other responses.
+        let version =
+            version.map(|version| format!("{}/{}/{}", version.size, version.modified.0 / 1000, version.tag >> 32));
+        short_hash(&[version.unwrap_or_default().as_bytes(), b":", path.as_bytes()].concat()) as u32
+    }
+}
+
 /// A download link or an upload request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -114,6 +168,9 @@ pub struct Share {
     pub location: StoragePath,
     /// What the holder can do.
     pub target: ShareTarget,
+    /// What a link to a folder covers. Without this, it covers whatever is there when it is used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contents: Option<FolderContents>,
     /// The password that the holder must enter.
     pub password: Option<PasswordHash>,
     /// Creation time.

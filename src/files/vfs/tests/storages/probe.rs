@@ -24,13 +24,13 @@ async fn marker_is_seen_only_on_the_same_storage_and_does_not_remain() {
     let other = Fixture::new();
     let node = fixture.node(1);
     let [writer, peer, stranger] = [&node, &fixture.node(2), &other.node(3)].map(target);
-    let marker = writer.create_marker().await.unwrap();
+    let marker = writer.create_marker("test".to_owned()).await.unwrap();
     assert_eq!(peer.has_marker(marker).await, Ok(true));
     assert_eq!(stranger.has_marker(marker).await, Ok(false));
     writer.remove_marker(marker).await.unwrap();
     assert_eq!(peer.has_marker(marker).await, Ok(false));
 
-    let abandoned = writer.create_marker().await.unwrap();
+    let abandoned = writer.create_marker("test".to_owned()).await.unwrap();
     node.clean_at_start().await;
     assert_eq!(peer.has_marker(abandoned).await, Ok(true));
     fixture
@@ -46,7 +46,7 @@ async fn probe_tells_missing_unwritable_and_full_apart() {
     let write = async |errno| {
         let target = target(&fixture.node_failing(FaultPoint::Write, errno));
         assert_eq!(target.check().await, Ok(()));
-        target.create_marker().await
+        target.create_marker("test".to_owned()).await
     };
     assert_eq!(write(Errno::NOSPC).await, Err(ProbeError::Full));
     for errno in [Errno::ROFS, Errno::ACCESS] {
@@ -74,7 +74,7 @@ async fn hung_storage_occupies_a_limited_number_of_threads() {
     });
     let target = target(&fixture.node_with_faults(1, faults));
     for _ in 0..MAX_PROBE_THREADS * 3 {
-        let attempt = tokio::time::timeout(Duration::from_millis(5), target.create_marker());
+        let attempt = tokio::time::timeout(Duration::from_millis(5), target.create_marker("test".to_owned()));
         assert!(attempt.await.is_err());
     }
     assert!(calls.load(Ordering::SeqCst) <= MAX_PROBE_THREADS);

@@ -1,6 +1,6 @@
 //! Adds to a review what the configuration cannot tell: what is in the folders, what the nodes allow, and what has expired.
 
-mod new_homes;
+pub mod new_homes;
 pub mod pgp_recipients;
 pub mod released_files;
 

@@ -32,6 +32,19 @@ pub trait AccountFiles: Send + Sync {
     /// Decides on `operation` as a session on `service` would.
     fn explain(&self, access: Access, service: &Name, operation: Operation, path: &VirtualPath) -> Explanation;
 
+    /// Returns a storage to which another cluster is writing its probes, while this one may be a copy. That takes seconds.
+    fn storage_in_other_use(&self) -> BoxFuture<'_, Option<Name>> {
+        Box::pin(async { None })
+    }
+
+    /// Returns the access that the original of this cluster has withdrawn, if a storage says so.
+    fn noted_withdrawals<'a>(
+        &'a self,
+        _node: &'a argosy_node::NodeHandle,
+    ) -> BoxFuture<'a, Option<argosy_model::catalog::withdrawals::Withdrawals>> {
+        Box::pin(async { None })
+    }
+
     /// Creates the folder `path` of `storage` and its ancestors, unless they exist.
     fn create_folder(&self, storage: Arc<Object<Storage>>, path: VirtualPath) -> BoxFuture<'_, std::io::Result<()>>;
 

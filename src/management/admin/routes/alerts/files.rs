@@ -69,7 +69,7 @@ impl Pending<'_> {
         let spec = &self.transfer.spec;
         match self.delivery.hold {
             Some(HoldReason::Repeat) if spec.holds_repeats() => true,
-            Some(_) => spec.hold_reason(self.delivery.source.size, true).is_some(),
+            Some(reason) => spec.hold_reason(reason == HoldReason::Cancelled).is_some(),
             None => false,
         }
     }

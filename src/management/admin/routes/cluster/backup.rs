@@ -45,6 +45,7 @@ async fn create(call: Call, CreateBackup { read, options }: CreateBackup) -> Res
 async fn start(call: &Call, read: &ReadOptions, passphrase: Passphrase) -> Result<(Backup, Arc<View>), Problem> {
     crate::changes::approval::check_key_export(call, "a backup").await?;
     let view = read_view(call, read).await?;
-    let backup = call.node.backup(passphrase, call.node.clock.now().0).await;
+    let journals = call.audit.as_ref().map(|audit| audit.index.journal_store());
+    let backup = call.node.start_backup(passphrase, journals).await;
     Ok((backup.map_err(Problem::failed)?, view))
 }

@@ -7,11 +7,12 @@ use argosy_api::status::{
     ClusterHealth, GetClusterHealth, GetLiveness, GetMetrics, GetOpenApi, GetReadiness, Liveness, Readiness,
 };
 use argosy_api::{Problem, ProblemCode};
+use argosy_events::metrics::Detail;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 
 use crate::request::dispatch::{Call, Route, raw_route, respond, route};
-use crate::security::authn::{Credential, Origin, authenticate, parse_bearer};
+use crate::security::authn::{Origin, parse_bearer, recognize};
 
 pub(super) fn routes() -> Vec<Route> {
     let mut routes = checks();
@@ -62,23 +63,25 @@ fn may_be_tenant(call: &Call<Origin>) -> bool {
     !view.tenants.is_empty() && (networks.allows_every_address() || !networks.allows_address(peer.ip()))
 }
 
-/// Fails unless the request has the token of an administrator of the whole cluster.
-async fn require_cluster_token(call: &Call<Origin>) -> Result<(), Problem> {
-    let refusal = |code| {
-        Problem::new(code, "the metrics name the objects of all tenants").with_hint(
-            "send the API token of a viewer of the whole cluster, or set `metrics_networks` to the network of your \
-             monitoring",
-        )
+/// Returns what the client may learn. Names need the token of an administrator of the whole cluster, or an address that an owner
+/// has set apart for monitoring.
+async fn detail_for(call: &Call<Origin>) -> Result<Detail, Problem> {
+    let networks = call.node.view().settings().metrics_networks;
+    if !matches!(call.caller, Origin::Remote(_)) || !networks.allows_every_address() {
+        return Ok(Detail::Names);
+    }
+
+    // Monitoring goes on when its token expires.
+    let Some(caller) = recognize(&call.api, call.caller, &parse_bearer(&call.head.headers)).await else {
+        return Ok(Detail::Totals);
     };
-    let credential = parse_bearer(&call.head.headers);
-    if credential == Credential::Missing {
-        return Err(refusal(ProblemCode::Unauthorized));
-    }
-    let caller = authenticate(&call.api, Some(call.caller), credential).await?;
     if caller.tenants().is_some() || caller.must_enroll(&call.node.view()) {
-        return Err(refusal(ProblemCode::Forbidden));
+        let problem = Problem::new(ProblemCode::Forbidden, "the metrics name the objects of all tenants");
+        return Err(
+            problem.with_hint("send the API token of a viewer of the whole cluster, or no token for the totals")
+        );
     }
-    Ok(())
+    Ok(Detail::Names)
 }
 
 async fn metrics(call: Call<Origin>, _: GetMetrics) -> Result<Response, Problem> {
@@ -91,11 +94,14 @@ async fn metrics(call: Call<Origin>, _: GetMetrics) -> Result<Response, Problem>
             "this address is not in `metrics_networks` of the settings",
         ));
     }
-    if may_be_tenant(&call) {
-        require_cluster_token(&call).await?;
-    }
+
+    let detail = detail_for(&call).await?;
+    let cache = match detail {
+        Detail::Names => &call.metrics_cache,
+        Detail::Totals => &call.totals_cache,
+    };
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    let text = call.metrics_cache.get_or_render(|| (call.health.metrics)()).await;
+    let text = cache.get_or_render(|| (call.health.metrics)(detail)).await;
     Ok((content_type, text).into_response())
 }
 

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::our_server;
 use crate::changes::build::{DesiredSpec, add_puts, build};
+use crate::changes::observed::new_homes;
 use crate::changes::partner_folders::{PartnerFolders, until};
 use crate::changes::plan;
 use crate::changes::planning::confirm_view;
@@ -83,6 +84,7 @@ async fn create(
         blueprint.warnings.extend(held);
     }
     blueprint.warnings.extend(dead_ends(view, &transaction, &request.name)?);
+    Box::pin(new_homes::check(call, &call.caller, &transaction)).await?;
 
     let host = request.query.host.as_deref();
     let mut details = Onboarded {
@@ -293,7 +295,7 @@ async fn check_empty(call: &Call, view: &View, transaction: &Transaction, folder
     let reason = Message::hinted(
         format!("is needed, because {folder} already has files, or cannot be listed"),
         format!(
-            "choose another folder; if the files are meant for this partner, give {} as its folder",
+            "choose another folder; if the files are meant for this partner, give {} as its folder and adopt them (`--adopt-files`)",
             folder.path
         ),
     );

@@ -210,7 +210,7 @@ impl Import {
             return Ok(Verdict::Refused(CORRECT_ROWS.to_owned()));
         }
 
-        let reply = match ctx.call(self.operation(true)).await {
+        let reply = match ctx.call_adopting(self.operation(true), true).await {
             Ok(reply) => reply,
             Err(error) if error.status.is_client_error() => {
                 let problem = error.with_subject(&format!("`{}`", error.field())).to_string();
@@ -346,7 +346,7 @@ struct ResultPage<'a> {
 }
 
 async fn create(ctx: &Context, import: Import) -> Result {
-    let reply = match ctx.call(import.operation(false)).await {
+    let reply = match ctx.call_adopting(import.operation(false), true).await {
         Ok(reply) => reply,
         Err(mut error) => {
             for (name, password) in &import.passwords {

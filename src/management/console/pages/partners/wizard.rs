@@ -339,7 +339,7 @@ async fn onboard(ctx: &Context, name: &str) -> Result<Changed<Onboarded>> {
         idempotency: Default::default(),
         answers: read_answers(&ctx.form)?,
     };
-    ctx.call(operation).await
+    ctx.call_adopting(operation, dry_run).await
 }
 
 #[derive(Template)]

@@ -542,7 +542,7 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
     let computed =
         properties(variant(&schema, &spec)).filter(|(name, field)| field.flag("readOnly") && !name.ends_with("_set"));
     let fact = |(name, _): (&String, _)| match &spec[name] {
-        list if list.at("0").is_object() => (label(name), serde_yaml_ng::to_string(list).unwrap_or_default()),
+        list if list.at("0").is_object() => (label(name), argosy_api::yaml::to_string(list)),
         _ => (field_label(name), cell(&spec, name)),
     };
 

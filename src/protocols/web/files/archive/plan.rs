@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::tables::shares::{SharedFile, SharedVersion};
+use argosy_model::catalog::tables::shares::{ListedVersion, SharedFile, SharedVersion};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
@@ -29,8 +29,21 @@ pub struct ArchiveItem {
     pub is_folder: bool,
     pub modified: UnixMillis,
     pub size: u64,
+    /// The storage's version tag.
+    pub tag: u64,
     /// If set, the archive fails rather than contain another version of the file.
     pub version: Option<SharedVersion>,
+}
+
+impl ArchiveItem {
+    /// Returns the version of a file, or `None` for a folder.
+    pub fn listed_version(&self) -> Option<ListedVersion> {
+        (!self.is_folder).then_some(ListedVersion {
+            size: self.size,
+            modified: self.modified,
+            tag: self.tag,
+        })
+    }
 }
 
 /// Returns the entries for the files of a link, without accessing the storage.
@@ -41,6 +54,7 @@ pub fn shared_items(files: &[SharedFile]) -> Vec<ArchiveItem> {
         name,
         is_folder: false,
         modified: file.version.modified,
+        tag: file.version.tag,
         size: file.version.size,
         version: Some(file.version),
     });
@@ -115,6 +129,7 @@ impl Planner<'_> {
             name,
             is_folder: depth.is_some(),
             modified: attributes.modified,
+            tag: attributes.version_tag,
             size: attributes.size,
             version: None,
         });

@@ -18,7 +18,8 @@ const folderName = (path) => displayName(decodePath(basename(path))) || 'Files';
 export async function send(items, folder, onUploaded) {
   if (items.some((item) => item.kind === 'folder')) {
     if (items.length > 1) throw new Error('Select either files or one folder to send.');
-    const subject = element('p', {}, 'The link lets people download everything in this folder, including files that are added later.');
+    const subject = element('div', {}, element('p', {}, 'The link lets people download what is in this folder now.'),
+      element('label', {}, element('input', { type: 'checkbox', id: 'share-later' }), ' Include files that are added or changed later'));
     return create({ kind: 'download', title: `Send “${folderName(items[0].path)}”`, subject, getPaths: () => [items[0].path] });
   }
   const attachments = new Attachments(items, folder);
@@ -75,6 +76,7 @@ async function create({ kind, title, subject, getPaths, onOpen }) {
       if (!isOpen()) return null;
       const body = { kind, paths, lifetime: `${lifetime.value}s`, password: password.value || null, max_uses: Number(uses.value) || null };
       Object.assign(body, { message: message.value, recipients: to.value.split(/[\s,;]+/).filter(Boolean), restricted: restricted.checked });
+      if (subject.querySelector('#share-later:checked')) body.include_later_files = true;
       if (isUpload) body.max_file_size = `${size.value}MiB`;
       return (await request('POST', `${API}/shares`, { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) })).json();
     },

@@ -18,7 +18,7 @@ use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::shares::{self, ShareCommitError};
 use argosy_events::SHARE_LINK_METHOD;
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::tables::shares::{Share, ShareTarget};
+use argosy_model::catalog::tables::shares::{ListedVersion, Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::effective_account;
 use argosy_model::path::VirtualPath;
@@ -398,8 +398,12 @@ async fn download(
         items => items.map_err(|(_, error)| error)?,
     };
 
+    if let Some(contents) = &share.contents {
+        items.retain(|item| contents.contains(&item.path, item.listed_version()));
+    }
+
     if form.get("list").is_none() {
-        if let Err(refusal) = check_versions(connection, guard.session(), share).await {
+        if let Err(refusal) = check_versions(connection, guard.session(), share, &items).await {
             return explain(
                 refusal,
                 "Some files are no longer available. Download the others one by one.",
@@ -425,7 +429,21 @@ async fn download(
 }
 
 /// Checks that all files of `share` are as they were sent, so that an archive is refused before it counts as a use.
-async fn check_versions(connection: &Connection, session: &Arc<Session>, share: &Share) -> Result<(), Refusal> {
+async fn check_versions(
+    connection: &Connection,
+    session: &Arc<Session>,
+    share: &Share,
+    items: &[ArchiveItem],
+) -> Result<(), Refusal> {
+    let file_count = items.iter().filter(|item| !item.is_folder).count();
+    if share
+        .contents
+        .as_ref()
+        .is_some_and(|contents| file_count < contents.file_count())
+    {
+        return Err(Refusal::changed());
+    }
+
     for file in share.target.files() {
         if files::shares::current_version(connection, session, &file.path).await? != file.version {
             return Err(Refusal::changed());
@@ -462,6 +480,20 @@ async fn send_file(
         if version.is_some_and(|version| version != files::shares::file_version(&attributes)) {
             return Err(Refusal::changed());
         }
+
+        let listed = ListedVersion {
+            size: attributes.size,
+            modified: attributes.modified,
+            tag: attributes.version_tag,
+        };
+        if share
+            .contents
+            .as_ref()
+            .is_some_and(|contents| !contents.contains(path, Some(listed)))
+        {
+            return Err(VfsError::NotFound.into());
+        }
+
         connection.service.node.authenticator.count_share_use(share).await?;
         Ok(attributes)
     };

@@ -5,7 +5,7 @@
 
 use argosy_delivery::{Content, Fault, FaultKind, Fenced, Hold, Outcome, Record, Records};
 use argosy_events::{Event, TransferredFile};
-use argosy_model::hold::HoldReason;
+use argosy_model::hold::{HoldReason, looks_cancelled};
 use argosy_util::error::Message;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -28,10 +28,18 @@ pub(super) struct ReleaseCheck {
 }
 
 impl Attempt<'_> {
-    /// Returns why the file needs a release, if that follows from its size and its transfer.
+    /// Returns why the file needs a release, if that follows from its upload and its transfer.
     pub(super) fn hold_reason(&self) -> Option<HoldReason> {
         let is_upload = self.is_file() && self.resend().is_none() && !self.source.endpoint().is_remote();
-        self.config.spec.hold_reason(self.file.version.size, is_upload)
+        self.config.spec.hold_reason(is_upload && self.looks_cancelled())
+    }
+
+    fn looks_cancelled(&self) -> bool {
+        // The hold outlasts the record of the upload.
+        let earlier = self.record.release();
+        looks_cancelled(self.file.version.size)
+            || earlier.is_some_and(|release| release.reason == HoldReason::Cancelled)
+            || (self.source.endpoint()).is_unconfirmed(self.source.path(), self.file.version)
     }
 
     /// Returns whether the file was held because something is wrong with it.

@@ -59,7 +59,8 @@ pub struct IdentityProvider {
     /// restrictions and share links.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// The external groups whose members can log in. `any` admits every user of the provider.
+    /// The external groups whose members can log in. `any` admits every user of the provider. A new provider must say which.
+    #[schemars(extend("x-explicit" = true))]
     #[schemars(length(max = MAX_EXTERNAL_GROUPS), inner(length(min = 1, max = MAX_EXTERNAL_GROUP_CHARS)))]
     pub allowed_groups: AllowList<String>,
     /// What the members of external groups receive, in order of precedence.
@@ -162,7 +163,7 @@ impl Resource for IdentityProvider {
         example: "\
 Example:
   argosy identity-provider create portal --type http --url https://portal.example.org/login \\
-      --home-storage files --home-folder '/external/{username}'",
+      --allowed-group staff --home-storage files --home-folder '/external/{username}'",
         ..KindMetadata::new(
             "identity-provider",
             "identity-providers",

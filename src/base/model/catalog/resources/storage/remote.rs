@@ -152,7 +152,7 @@ pub struct SmbStorage {
     /// The name of the share, without the server and without a folder.
     #[schemars(length(min = 1, max = 80), extend("x-endpoint" = true))]
     pub share: String,
-    /// Encrypt the connection, and refuse a server that cannot. Otherwise it is signed, and encrypted if the server asks for it.
+    /// Refuse a server that cannot encrypt the connection. Otherwise such a connection is only signed.
     pub require_encryption: bool,
     /// The settings that all remote storages have.
     #[serde(flatten)]

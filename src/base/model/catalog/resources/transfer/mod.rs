@@ -31,7 +31,7 @@ use crate::catalog::{
 };
 use crate::clock::UnixMillis;
 use crate::expansion::ExpansionLimit;
-use crate::hold::{HoldReason, looks_cancelled};
+use crate::hold::HoldReason;
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
@@ -413,9 +413,9 @@ impl Transfer {
         self.batch != TransferBatch::default() || self.destinations.iter().any(TransferDestination::has_batch_marker)
     }
 
-    /// Returns why a file of `size` bytes in the source is held, if it is. Unless `is_upload`, no client has stored it there.
-    pub fn hold_reason(&self, size: u64, is_upload: bool) -> Option<HoldReason> {
-        if is_upload && looks_cancelled(size) && self.obstacle_to_holds().is_none() {
+    /// Returns why a file in the source is held, if it is.
+    pub fn hold_reason(&self, looks_cancelled: bool) -> Option<HoldReason> {
+        if looks_cancelled && self.obstacle_to_holds().is_none() {
             Some(HoldReason::Cancelled)
         } else {
             self.require_release.then_some(HoldReason::Release)

@@ -115,8 +115,8 @@ pub struct PgpDecryptStep {
     /// The private keys to try. List the old and the new key while a partner changes over.
     #[schemars(length(min = 1, max = 16), extend("uniqueItems" = true))]
     pub keys: Vec<Ref<PgpKey>>,
-    /// Require a valid signature by one of these keys. `any` accepts every message, signed or not.
-    #[schemars(length(min = 1, max = 16), extend("uniqueItems" = true))]
+    /// Require a valid signature by one of these keys. `any` accepts every message, signed or not. A new step must say which.
+    #[schemars(length(min = 1, max = 16), extend("uniqueItems" = true, "x-explicit" = true))]
     pub signers: AllowList<Ref<PgpKey>>,
     /// Maximum size of the content after decompression.
     #[default(ByteSize(10 << 30))]

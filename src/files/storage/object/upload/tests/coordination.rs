@@ -513,7 +513,10 @@ async fn only_the_probe_uses_a_bucket_that_is_not_shared() {
     assert_eq!(node.bucket.get("file"), None);
 
     probe.check().await.unwrap();
-    probe.remove_marker(probe.create_marker().await.unwrap()).await.unwrap();
+    probe
+        .remove_marker(probe.create_marker("test".to_owned()).await.unwrap())
+        .await
+        .unwrap();
     probe.conclude(Sharing::Shared).await;
     node.upload("file", "ct", 0, b"data").await;
 }

@@ -1,7 +1,7 @@
 //! Writes YAML that YAML 1.1 readers (PyYAML, Ansible) and YAML 1.2 readers parse into the same value.
 //!
-//! `serde_yaml_ng` quotes by the rules of YAML 1.2 only and cannot be configured, so a YAML 1.1 reader would turn its
-//! `off` into a boolean and its `18:00` into a number.
+//! A writer that quotes by the rules of YAML 1.2 only would let a YAML 1.1 reader turn `off` into a boolean and `18:00` into
+//! a number.
 
 use argosy_util::text::is_hidden;
 use serde_json::Value;
@@ -120,19 +120,6 @@ mod tests {
             "SHA256:a+b=",
         ] {
             assert_eq!(to_string(&json!({ text: text })), format!("{text}: {text}\n"));
-        }
-    }
-
-    #[test]
-    fn document_round_trips() {
-        let texts = "a: b|a #b|a:|it's|'|\"|- a|*.exe|{a}| a|a |a\nb|a\n|a\n\n|\na| a\nb|a \nb|a\n\n  b\n|a\r\nb|a\tb|\
-                     \\\u{1b}\"|a\u{85}b|a\u{2028}b|\u{feff}a|Z\u{fc}rich \u{1f600}|a\n---\n# b\n";
-        for text in texts.split('|') {
-            let nested = json!([[text, [], {}], { text: text, "list": [{ "a": null, "b": { "c": text } }] }, -1, true]);
-            for value in [json!(text), json!({ "objects": nested }), nested] {
-                let yaml = to_string(&value);
-                assert_eq!(serde_yaml_ng::from_str::<Value>(&yaml).unwrap(), value, "{yaml}");
-            }
         }
     }
 
