@@ -97,7 +97,7 @@ class Argosy:
     def request(self, method, path, body=None, index=0, connection=None):
         """Returns the status and body of the response. Opens a new connection unless `connection` is given."""
         connection = connection or self.connect(index)
-        headers = {"authorization": "Bearer " + self.token, "content-type": "application/json"}
+        headers = {"authorization": "Bearer " + self.token, "content-type": "application/json", "argosy-adopt-files": "true"}
         connection.request(method, path, body and json.dumps(body), headers)
         response = connection.getresponse()
         return response.status, response.read()

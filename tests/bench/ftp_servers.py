@@ -108,7 +108,7 @@ class Argosy(Server):
             objects.append({"kind": "account", "name": self.credentials(durability)[0], "spec": {
                 "password": PASSWORD, "home": {"storage": durability, "folder": "/files", "grants": [{"allow": ["all"], "deny": ["links"]}]}}})
         (self.root / "files").mkdir()
-        run(ARGOSY, "apply", "-f", "-", "--wait", "--data", data, input=json.dumps({"objects": objects}))
+        run(ARGOSY, "apply", "-f", "-", "--adopt-files", "--wait", "--data", data, input=json.dumps({"objects": objects}))
         self.files, self.prefix = self.root / "files", ""
 
     def credentials(self, durability):

@@ -145,7 +145,7 @@ class ArgosyServer:
             spec["max_sessions"] = max(10 * max_unauthenticated, 10_000)
             spec["max_connections_per_address"] = min(max(50 * max_unauthenticated, 10_000), 1_000_000)
             objects.append({"kind": "service", "name": "sftp", "spec": spec})
-        run(ARGOSY, "apply", "-f", "-", "--wait", "--data", data, input=json.dumps({"objects": objects}))
+        run(ARGOSY, "apply", "-f", "-", "--adopt-files", "--wait", "--data", data, input=json.dumps({"objects": objects}))
 
     def target(self, filesystem, durability):
         return "%s-%s@%s" % (filesystem, durability, ARGOSY_HOST), ARGOSY_PORT, "/"

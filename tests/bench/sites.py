@@ -25,10 +25,11 @@ import sys
 import tempfile
 import time
 
-import jinja2
-
 from cluster import Argosy, wait_until
-from servers import ARGOSY, REPOSITORY, run
+from servers import ARGOSY, REPOSITORY, run, use_test_venv
+
+use_test_venv()
+import jinja2
 
 TOOLS = pathlib.Path(os.environ.get("TEST_TOOLS", REPOSITORY / "target/test-tools")).resolve()
 GARAGE = os.environ.get("GARAGE", TOOLS / "garage/bin/garage")

@@ -346,7 +346,7 @@ class Example(Scenario):
         mount = {"path": "/alice", "storage": "replicated", "folder": "/home/alice", "grants": [{"allow": ["read", "list"]}]}
         home = {"storage": "second", "folder": "/home/bob", "grants": [{"allow": ["all"], "deny": ["links"]}]}
         bob = {"password": PASSWORD, "home": home, "mounts": [mount]}
-        node.run("argosy", "apply", "--file", "-", input=json.dumps([{"kind": "account", "name": "bob", "spec": bob}]))
+        node.run("argosy", "apply", "--file", "-", "--adopt-files", input=json.dumps([{"kind": "account", "name": "bob", "spec": bob}]))
         node.run("argosy", "account", "set", "alice", "--allowed-network", "any")
         node.run("argosy", "account", "enable", "alice", "--wait")
         self.client.check_all_protocols()

@@ -63,7 +63,7 @@ def download(account):
 
 
 def apply(*objects):
-    argosy("apply --file - --wait", input=json.dumps([dict(zip(("kind", "name", "spec"), item)) for item in objects]))
+    argosy("apply --file - --adopt-files --wait", input=json.dumps([dict(zip(("kind", "name", "spec"), item)) for item in objects]))
 
 
 def spec(name):
@@ -295,10 +295,10 @@ def back_up():
 def restore(expected, odd):
     assert "confirm-files bucket" in argosy("status", check=False)
     tool("run", fails="jobs are paused")
+    argosy("node job resume")
     for name in STORAGES:
         eventually("an upload", lambda name=name: sftp(name, "-mkdir tree", f"put {WORK}/key.pub tree/report.csv"))
     expected[Path("report.csv")] = (WORK / "key.pub").read_bytes()
-    argosy("node job resume")
     tool("run", fails="have not been restored")
 
     interrupted = subprocess.Popen([SOURCE / "main.py", "--settings", WORK / "settings.json", "restore"])

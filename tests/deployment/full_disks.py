@@ -267,7 +267,7 @@ class FullDisks:
     def reported_free(self):
         """Returns the free bytes of the fullest disk, as Argosy knows them."""
         metrics = run(*CURL, "--insecure", "https://127.0.0.1:8443/metrics")
-        found = re.search(r'^argosy_object_store_free_bytes{.*"replicated".*} (.+)', metrics, re.MULTILINE)
+        found = re.search(r'^argosy_object_store_free_bytes{.*} (.+)', metrics, re.MULTILINE)
         assert found, "the free space is unknown"
         return float(found[1])
 

@@ -122,7 +122,10 @@ class Chart(unittest.TestCase):
         self.assertEqual(manifests["PrometheusRule/argosy"]["spec"], rules)
         dashboard = json.loads((REPOSITORY / "packaging/grafana/argosy.json").read_text())
         self.assertEqual(json.loads(manifests["ConfigMap/argosy-dashboard"]["data"]["argosy.json"]), dashboard)
-        steps = manifests["ServiceMonitor/argosy"]["spec"]["endpoints"][0]["relabelings"]
+        endpoint = manifests["ServiceMonitor/argosy"]["spec"]["endpoints"][0]
+        self.assertEqual(endpoint["authorization"]["credentials"]["name"], "argosy-monitoring")
+        self.assertEqual(sorted(endpoint["tlsConfig"]), ["ca", "serverName"])
+        steps = endpoint["relabelings"]
         for label in "pod", "service":
             self.assertTrue(any(step["action"] == "labeldrop" and re.fullmatch(step["regex"], label) for step in steps))
 

@@ -16,6 +16,7 @@ options:
     type: json
     required: true
   source: {description: The name under which the cluster remembers the list., type: str, default: ansible}
+  adopt_files: {description: Give accounts the files that their new homes already have., type: bool, default: false}
   force_conflicts: {description: Use the listed value where it conflicts with another change., type: bool, default: false}
   overwrite: {description: Undo all other changes to the listed objects., type: bool, default: false}
 """
@@ -29,6 +30,7 @@ findings: {description: The effects that the fields do not show., type: list, el
 OPTIONS = {
     "objects": {"type": "json", "required": True, "no_log": True},
     "source": {"type": "str", "default": "ansible"},
+    "adopt_files": {"type": "bool", "default": False},
     "force_conflicts": {"type": "bool", "default": False},
     "overwrite": {"type": "bool", "default": False},
 }
@@ -41,7 +43,7 @@ CONFLICT = 3
 
 def run(module, *arguments):
     """Runs `argosy apply` and returns its output."""
-    flags = [f"--{name.replace('_', '-')}" for name in ("force_conflicts", "overwrite") if module.params[name]]
+    flags = [f"--{name.replace('_', '-')}" for name in ("adopt_files", "force_conflicts", "overwrite") if module.params[name]]
     command = ["apply", "--file", "-", "--source", module.params["source"], *flags, *arguments]
     result = node.argosy(*command, stdin=module.params["objects"], accept=(0, CONFLICT))
     if result.returncode == CONFLICT:

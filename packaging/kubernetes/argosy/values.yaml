@@ -78,11 +78,11 @@ networkPolicy:
 serviceMonitor:
   enabled: false
   labels: {}
-  # A Secret whose key `token` is the API token of a viewer, for a cluster with tenants.
+  # A Secret with the API token of a viewer in `token`, and the cluster's CA in `ca.crt`. Neither exists before the
+  # installation, whose notes have the commands. If empty, it is NAME-monitoring.
   tokenSecret: ""
-  # The certificate is from the cluster's own CA, which does not exist before the installation.
-  tlsConfig:
-    insecureSkipVerify: true
+  # Replaces the verification of the nodes by that CA.
+  tlsConfig: {}
 
 # The alert rules, for the Prometheus Operator. They cover every Argosy that the same Prometheus scrapes.
 prometheusRule:

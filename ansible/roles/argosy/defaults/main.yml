@@ -14,6 +14,7 @@ argosy_site: ""
 argosy_unit_overrides: ""
 
 argosy_objects: []
+argosy_adopt_files: false
 argosy_force_conflicts: false
 argosy_overwrite_objects: false
 

@@ -8,6 +8,10 @@ argument_specs:
         # Any other type would let a validation error show the secrets in the objects.
         type: raw
         default: []
+      argosy_adopt_files:
+        description: Give accounts the files that their new homes already have.
+        type: bool
+        default: false
       argosy_force_conflicts:
         description: Use the value in C(argosy_objects) where it conflicts with another change.
         type: bool

@@ -2,6 +2,7 @@
 - name: Apply the objects
   argosy.cluster.objects:
     objects: "{{ argosy_objects | to_json }}"
+    adopt_files: "{{ argosy_adopt_files }}"
     force_conflicts: "{{ argosy_force_conflicts }}"
     overwrite: "{{ argosy_overwrite_objects }}"
   when:

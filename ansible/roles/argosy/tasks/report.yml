@@ -6,7 +6,7 @@
     argosy_next_steps:
       - "Next steps:"
       - Repeat any lost changes. Check that disabled accounts and revoked keys are still disabled and revoked.
-      - Jobs such as transfers and scheduled backups are paused, and after a restore also gateways. Resume them with `argosy node job resume`.
+      - Jobs are paused. After a restore or recovery, the cluster also refuses uploads. Resume them with `argosy node job resume`.
   block:
     - name: Show the result and what remains to be done
       ansible.builtin.debug:

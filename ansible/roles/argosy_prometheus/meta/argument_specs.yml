@@ -22,7 +22,7 @@ argument_specs:
         elements: str
         default: []
       argosy_prometheus_token_file:
-        description: A file on the Prometheus host with the API token of a viewer, for a cluster with tenants.
+        description: A file on the Prometheus host with the API token of a viewer. By default, the role creates one.
         type: str
         default: ""
       argosy_prometheus_extra_ca:

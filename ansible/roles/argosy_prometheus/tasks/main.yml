@@ -47,6 +47,10 @@
     dest: /etc/prometheus/argosy-alerts.yml
     mode: "0644"
 
+- name: Provide a token
+  ansible.builtin.import_tasks: token.yml
+  when: not argosy_prometheus_token_file and not ansible_check_mode
+
 - name: Configure Prometheus
   ansible.builtin.template:
     src: prometheus.yml.j2

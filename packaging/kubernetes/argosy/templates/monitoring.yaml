@@ -21,11 +21,12 @@ spec:
         - { action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance }
         - { action: replace, replacement: {{ quote .Release.Name }}, targetLabel: release }
         - { action: labeldrop, regex: pod|service|container|endpoint }
-      {{- with .Values.serviceMonitor.tokenSecret }}
+      {{- $secret := .Values.serviceMonitor.tokenSecret | default (printf "%s-monitoring" (include "argosy.name" .)) }}
       authorization:
-        credentials: { name: {{ quote . }}, key: token }
-      {{- end }}
-      tlsConfig: {{- toYaml .Values.serviceMonitor.tlsConfig | nindent 8 }}
+        credentials: { name: {{ quote $secret }}, key: token }
+      {{- /* Prometheus connects to the address of a pod. Every node's certificate has the name localhost. */}}
+      {{- $verified := dict "serverName" "localhost" "ca" (dict "secret" (dict "name" $secret "key" "ca.crt")) }}
+      tlsConfig: {{- toYaml (.Values.serviceMonitor.tlsConfig | default $verified) | nindent 8 }}
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}
 ---
