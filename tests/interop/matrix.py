@@ -21,6 +21,7 @@ import logging
 import os
 import pathlib
 import random
+import shutil
 import signal
 import ssl
 import subprocess
@@ -235,7 +236,10 @@ class Site:
     def cancel(self, case, job, link):
         job.file.write_bytes(case.content)
         link.cancel = job.cancel
+        # Ctrl-C ends the whole JVM, so a Java client needs its own.
+        job.java = JavaClients(job.file.parent, self.tools, shutil.copy(self.certificate, job.file.parent))
         case.attempt(case.row.upload, job)
+        job.java.stop()
         job.file.unlink()
         return None if link.has_cut else "the upload did not reach the cancellation"
 
@@ -298,8 +302,8 @@ class Site:
             return any(alert["cause"] == "held" and alert["state"] == "open" for alert in alerts)
 
         def is_settled():
-            # A cancelled rclone can leave its temporary file, which no transfer takes.
-            if all(case.kind == "cancel" and name.endswith(".partial") for name in inbox()):
+            # A cancelled client can leave its temporary file, which no transfer takes.
+            if all(case.kind == "cancel" and name != NAME for name in inbox()):
                 return state() == "idle"
             case.is_held = case.kind in ("cancel", "repeat") and is_held()
             return case.is_held

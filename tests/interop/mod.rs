@@ -27,7 +27,13 @@ fn run_matrix(storage: &str, rows: &[&str]) {
 #[test]
 fn popular_clients_deliver_each_file_once() {
     let _guard = concurrent_guard();
-    let rows = ["openssh-sftp", "curl-ftps", "data-factory-sftp", "windows-drive-webdav"];
+    let rows = [
+        "openssh-sftp",
+        "curl-ftps",
+        "paramiko-sftp",
+        "data-factory-sftp",
+        "windows-drive-webdav",
+    ];
     run_matrix("folder", &rows);
 }
 

@@ -219,13 +219,15 @@ class JavaClients:
 
     def start(self):
         with open(self.log, "w") as log:
-            self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
+            self.process = subprocess.Popen(["env", "--default-signal", *self.command], stdin=subprocess.PIPE,
+                                            stdout=subprocess.PIPE, stderr=log, start_new_session=True)
         self.port = self.process.stdout.readline()
 
     def run(self, job, client, action):
         with self.lock:
             if self.process is None:
                 self.start()
+        job.process = self.process
         if not self.port:
             raise ClientFailed("the JVM did not start\n" + self.log.read_text())
 
@@ -253,7 +255,7 @@ def paramiko_session(job):
 
 def paramiko_upload(job):
     with paramiko_session(job) as sftp:
-        sftp.put(job.file, INBOX_FILE)
+        sftp.put(job.file, INBOX_FILE, callback=job.check_cancelled)
 
 
 def paramiko_download(job):
@@ -356,9 +358,9 @@ def curl_download(job):
     curl(job, "-O", job.url(OUTBOX_FILE))
 
 
-def each(client, protocols, upload, download=None, can_cancel=True):
+def each(client, protocols, upload, download=None):
     # HTTP and SCP announce the size, and the last byte completes the file.
-    return [Row(client, protocol, upload, download, closes_at_once=protocol in ("webdav", "scp"), can_cancel=can_cancel)
+    return [Row(client, protocol, upload, download, closes_at_once=protocol in ("webdav", "scp"))
             for protocol in protocols.split()]
 
 
@@ -366,8 +368,7 @@ def java(client, protocols, downloads=True):
     def download(job):
         job.java.run(job, client, "download")
 
-    return each(client, protocols, lambda job: job.java.run(job, client, "upload"), download if downloads else None,
-                can_cancel=False)
+    return each(client, protocols, lambda job: job.java.run(job, client, "upload"), download if downloads else None)
 
 
 def imitation(client, protocol, upload):
@@ -397,7 +398,7 @@ ROWS = [
     *java("camel-temp-prefix", "sftp ftps", downloads=False),
     *java("sshj", "sftp"),
     *java("jsch", "sftp"),
-    Row("paramiko", "sftp", paramiko_upload, paramiko_download, closes_at_once=True, faults=("cancel",)),
+    Row("paramiko", "sftp", paramiko_upload, paramiko_download, closes_at_once=True),
     *each("asyncssh", "sftp", lambda job: with_asyncssh(job, lambda sftp: sftp.put(job.file, INBOX_FILE,
                                                                                     progress_handler=job.check_cancelled)),
           lambda job: with_asyncssh(job, lambda sftp: sftp.get(OUTBOX_FILE, job.file))),
