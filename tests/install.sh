@@ -149,7 +149,8 @@ install_integration_tools() {
         install_server rsyslog rsyslog rsyslog-gnutls && install_server slapd slapd ldap-utils &&
         install_server freeradius freeradius && install_server "clamav-daemon clamav-freshclam" clamav-daemon && install_server ssh openssh-server &&
         install_server "samba-ad-dc smbd nmbd" samba smbclient &&
-        install_packages libwrap0 && extract_packages vsftpd vsftpd && extract_packages oscrypto python3-oscrypto &&
+        install_packages libwrap0 && extract_packages vsftpd vsftpd && extract_packages pure-ftpd pure-ftpd &&
+        extract_packages oscrypto python3-oscrypto &&
         install_axe && install_conda_tool garage-2.2 garage=2.2.0 &&
         install_npm_tool oidc-provider oidc-provider@9.17.0
 }
@@ -211,7 +212,7 @@ install_full_tools() {
         install_conda_tool vault vault=2.0.1 && install_openapi_tools &&
         install_server "glusterd glustereventsd nfs-server rpcbind" e2fsprogs glusterfs-server kmod nfs-kernel-server user-mode-linux &&
         install_packages adduser buildah crun lintian python3-yaml umoci && extract_packages busybox busybox-static &&
-        install_packages debootstrap dpkg-dev systemd-container && install_npm_tool azurite azurite@3.35.0 &&
+        install_packages debootstrap dpkg-dev systemd-container && install_npm_tool azurite azurite@3.38.0 &&
         tests/runner root tests/deployment/install-tools "$target/test-tools" &&
         install_server containerd containerd containernetworking-plugins rpm runc && install_conda_tool actionlint actionlint=1.7.12 &&
         install_conda_tool kubernetes kubernetes-{client,node,server}=1.34.3 kubernetes-helm=4.2.0 coredns=1.8.4 etcd=3.4.16 &&

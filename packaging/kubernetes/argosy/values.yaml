@@ -101,6 +101,8 @@ clusterDomain: cluster.local
 env: []
 volumes: []
 volumeMounts: []
+# Azure's workload identity needs `azure.workload.identity/use: "true"`.
+podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

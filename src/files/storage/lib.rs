@@ -41,7 +41,7 @@ pub use file::{
     WritableFile,
 };
 pub use prefix_hash::PrefixHash;
-pub use probe::{ProbeError, ProbeTarget, Sharing};
+pub use probe::{Behaviour, ProbeError, ProbeTarget, Sharing};
 pub use ranges::ByteRanges;
 pub use reorder::{ReorderBuffer, ReorderLimits};
 pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request};

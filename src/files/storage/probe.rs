@@ -112,10 +112,24 @@ pub trait ProbeTarget: Send + Sync {
         true
     }
 
+    /// Tries every behaviour of an object store that Argosy relies on. Must not be called for a read-only storage.
+    fn test_behaviours(&self) -> BoxFuture<'_, Result<Vec<Behaviour>, ProbeError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Returns how this node uses the storage, if it is an object store.
     fn object_store(&self) -> Option<ObjectStoreReport> {
         None
     }
+}
+
+/// Something that a storage must do, and the result of trying it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Behaviour {
+    /// What the storage does, such as "lists a new object at once".
+    pub description: &'static str,
+    /// Why it has failed.
+    pub failure: Option<Message>,
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl Restriction {
     pub fn hint(self) -> &'static str {
         match self {
             Self::TemporaryNames => {
-                "if the server refuses temporary names, such as those with a leading dot, give a transfer a \
+                "if the server refuses temporary names, give a transfer a \
                  `temporary_name` that the partner does not collect (`--temporary-name '{id}.part'`), or turn off \
                  `rename` on the storage (`--rename false`)"
             }

@@ -18,7 +18,7 @@ spec:
     matchLabels: {{- include "argosy.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "argosy.labels" . | nindent 8 }}
+      labels: {{- mergeOverwrite (dict) .Values.podLabels (include "argosy.labels" . | fromYaml) | toYaml | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
       automountServiceAccountToken: false

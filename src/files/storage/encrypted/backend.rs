@@ -441,6 +441,10 @@ impl ProbeTarget for Probe {
         self.inner.confirm_within(age)
     }
 
+    fn test_behaviours(&self) -> BoxFuture<'_, Result<Vec<crate::Behaviour>, ProbeError>> {
+        self.inner.test_behaviours()
+    }
+
     fn object_store(&self) -> Option<ObjectStoreReport> {
         self.inner.object_store()
     }

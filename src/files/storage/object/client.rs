@@ -21,7 +21,7 @@ use http::{Method, StatusCode};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use object_store::aws::AwsCredentialProvider;
-use object_store::azure::AzureCredentialProvider;
+use object_store::azure::MicrosoftAzure;
 use object_store::gcp::GcpCredentialProvider;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -32,6 +32,7 @@ use super::garage::ReportError;
 use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, PAGE_KEYS, RETRY_TIMEOUT};
 use super::multipart::S3_MARK_HEADER;
 use super::request::{Condition, RawRequest, RawResponse};
+use super::service::Service;
 use super::space::{Buffered, FreeSpace, SpaceError};
 use super::transport::Transport;
 use super::upload::transfer::temporary_name;
@@ -60,8 +61,21 @@ pub enum ObjectError {
     #[error("the object store denies access ({code})")]
     #[hint("check the storage's credentials and their permissions")]
     Denied { code: String },
-    #[error("the object store responded with {status} {code}")]
-    Status { status: StatusCode, code: String },
+    /// `text` has the code and the explanation in the response.
+    #[error("the object store responded with {status}: {text}")]
+    Status {
+        status: StatusCode,
+        code: String,
+        text: String,
+    },
+    /// A multipart upload can no longer be completed, because its key has changed since it began.
+    #[error("the object store has refused to complete the upload, because its target was changed meanwhile")]
+    #[hint("upload the file again")]
+    Superseded,
+    /// The object may never have appeared, or may have been removed or replaced at once.
+    #[error("the object store has confirmed the upload, but does not have the object")]
+    #[hint("upload the file again")]
+    NotVisible,
     #[error("a request to the object store failed: {0}")]
     #[hint(transparent)]
     Request(Message),
@@ -117,7 +131,8 @@ pub enum Provider {
         is_amazon: bool,
     },
     Azure {
-        credentials: AzureCredentialProvider,
+        /// Provides the credentials, and signs the source of a copy.
+        store: MicrosoftAzure,
         account: String,
     },
     Gcs {
@@ -133,7 +148,9 @@ pub struct Client {
     /// Set while the probe finds that the other nodes have another bucket.
     pub is_separate: AtomicBool,
     /// Known once `coordination` is.
-    pub is_garage: AtomicBool,
+    pub service: OnceLock<Service>,
+    /// Set once the store has refused content without its MD5, as a bucket with Object Lock does.
+    pub needs_md5: AtomicBool,
     /// Held by the task that completes interrupted replacements.
     pub repair: tokio::sync::Mutex<()>,
     /// Set if the storage names the admin API of Garage.
@@ -299,6 +316,16 @@ impl Client {
         matches!(self.provider, Provider::S3 { .. })
     }
 
+    pub fn is_garage(&self) -> bool {
+        self.service.get() == Some(&Service::Garage)
+    }
+
+    /// Returns the service. The first call asks it.
+    pub async fn service(&self) -> Result<Service, ObjectError> {
+        self.coordination(RETRY_TIMEOUT).await?;
+        Ok(self.service.get().copied().unwrap_or(Service::Other))
+    }
+
     pub fn is_azure(&self) -> bool {
         matches!(self.provider, Provider::Azure { .. })
     }
@@ -389,7 +416,7 @@ impl Client {
 
     /// Returns the free space, if the store reports it. Garage must, because the same report has its version.
     pub fn free_space(&self) -> Result<Option<&FreeSpace>, SpaceError> {
-        if self.space.is_none() && self.is_garage.load(Ordering::Relaxed) {
+        if self.space.is_none() && self.is_garage() {
             return Err(SpaceError::NoReport(ReportError::NotConfigured));
         }
         Ok(self.space.as_ref())
@@ -482,7 +509,10 @@ impl Client {
     /// Like [`list`](Self::list), with the settings of `request`, which is a GET of the bucket.
     pub async fn list_with(&self, query: ListQuery<'_>, request: RawRequest) -> Result<Page, ObjectError> {
         let (mut request, dialect) = match self.provider {
-            Provider::Azure { .. } => (request.query("restype", "container").query("comp", "list"), &AZURE),
+            Provider::Azure { .. } => {
+                let request = request.query("restype", "container").query("comp", "list");
+                (request.query("include", "copy"), &AZURE)
+            }
             _ => (request.query("list-type", "2").query("encoding-type", "url"), &S3),
         };
         request = request.query(dialect.max_keys, &query.max_keys.min(PAGE_KEYS).to_string());
@@ -590,7 +620,9 @@ impl ListDialect {
     fn parse(&self, xml: &str) -> Option<Page> {
         let is_encoded = wire::text(xml, "EncodingType").is_some_and(|encoding| encoding == "url");
         let decode = |key: String| if is_encoded { wire::decode_key(&key) } else { Some(key) };
-        let objects = wire::elements(xml, self.object.0).filter_map(|entry| {
+        // Until the copy of another program has succeeded, Azure shows an empty blob in its place.
+        let is_whole = |entry: &&str| wire::text(entry, "CopyStatus").is_none_or(|status| status == "success");
+        let objects = wire::elements(xml, self.object.0).filter(is_whole).filter_map(|entry| {
             let [key, size, modified, etag] = self.object.1.map(|name| wire::text(entry, name));
             ObjectVersion::parse(decode(key?)?, &size?, &modified?, &etag.unwrap_or_default())
         });
@@ -600,5 +632,28 @@ impl ListDialect {
             folders: folders.collect(),
             next: wire::text(xml, self.next).filter(|token| !token.is_empty()),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listing_omits_the_unfinished_copies_of_azure() {
+        let blob = |status: &str| {
+            let time = "<Last-Modified>Fri, 08 Jan 2027 12:00:00 GMT</Last-Modified>";
+            let properties = format!("{time}<Content-Length>0</Content-Length><CopyStatus>{status}</CopyStatus>");
+            format!("<Blob><Name>{status}</Name><Properties>{properties}</Properties></Blob>")
+        };
+        let blobs = ["pending", "success", "failed", "aborted"].map(blob).concat();
+
+        let page = AZURE
+            .parse(&format!("<EnumerationResults>{blobs}</EnumerationResults>"))
+            .unwrap();
+        assert_eq!(
+            Vec::from_iter(page.objects.iter().map(|object| &object.key)),
+            ["success"]
+        );
     }
 }

@@ -1,7 +1,6 @@
 //! Finds out whether a store enforces conditions, and sends every change under a [claim](argosy_claims) if it does not.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_claims::{CLAIM_MARGIN, ClaimError};
@@ -15,11 +14,11 @@ use parking_lot::Mutex;
 use super::change::{BeforeChange, ClaimedChange, may_be_expiry};
 use super::client::{Client, ObjectError, Provider, request_error};
 use super::coordinator::{KeyGuard, Purpose};
-use super::garage;
 use super::limits::{BRIEF_RETRY_TIMEOUT, RETRY_TIMEOUT};
 use super::probe::marker_key;
 use super::request::{Condition, RawRequest, RawResponse};
 use super::retry::Retry;
+use super::service::Service;
 
 /// A claim that was acquired ahead of its change, which takes it over. An unused one is released with its last clone.
 #[derive(Clone)]
@@ -77,7 +76,7 @@ impl Client {
             .retry_for(retry_timeout);
         let delete = RawRequest::new(Method::DELETE, &key);
         let response = self.send_direct(&put).boxed().await?;
-        self.is_garage.store(garage::has_sent(&response), Ordering::Relaxed);
+        self.service.get_or_init(|| Service::of(&response));
 
         let found = self.detect_coordination(&put).boxed().await;
         let _ = self.send_direct(&delete.retry_for(BRIEF_RETRY_TIMEOUT)).boxed().await;
@@ -85,7 +84,7 @@ impl Client {
     }
 
     async fn detect_coordination(&self, put: &RawRequest) -> Result<Coordination, ObjectError> {
-        if !self.is_garage.load(Ordering::Relaxed) {
+        if !self.is_garage() {
             self.refuse_distributed_minio(put.retry_timeout).await?;
         }
 

@@ -184,7 +184,7 @@ impl Connector {
             .build()
             .map_err(|_| malformed_credentials("`access_key` must be in base64"))?;
         let provider = Provider::Azure {
-            credentials: store.credentials().clone(),
+            store,
             account: spec.account.clone(),
         };
 
@@ -194,9 +194,13 @@ impl Connector {
     async fn gcs(&self, spec: &GcsStorage) -> Result<Client, ObjectError> {
         let endpoint = spec.endpoint.as_deref().unwrap_or("https://storage.googleapis.com");
         let transport = self.transport(&format!("{endpoint}/{}", spec.bucket), &spec.tls)?;
-        let builder = match &spec.service_account_key {
-            _ if spec.ambient_credentials => GoogleCloudStorageBuilder::from_env(),
-            Some(key) => GoogleCloudStorageBuilder::new().with_service_account_key(self.decrypt(key).await?),
+        let (builder, source) = match &spec.service_account_key {
+            _ if spec.ambient_credentials => (GoogleCloudStorageBuilder::from_env(), "the node's file of credentials"),
+            Some(key) => {
+                let key = self.decrypt(key).await?;
+                let builder = GoogleCloudStorageBuilder::new().with_service_account_key(key);
+                (builder, "`service_account_key`")
+            }
             None => return Err(invalid("the storage has no credentials")),
         };
         let store = builder
@@ -204,7 +208,7 @@ impl Connector {
             .with_retry(retry_config())
             .with_http_connector(CredentialClient::default())
             .build()
-            .map_err(|_| malformed_credentials("`service_account_key` must be a JSON key file"))?;
+            .map_err(|_| unusable_google_credentials(source))?;
         let provider = Provider::Gcs {
             credentials: store.credentials().clone(),
         };
@@ -216,7 +220,8 @@ impl Connector {
             coordinator: self.context.coordinator.clone(),
             coordination: OnceLock::new(),
             is_separate: Default::default(),
-            is_garage: Default::default(),
+            service: OnceLock::new(),
+            needs_md5: Default::default(),
             repair: Default::default(),
             space: None,
             cache: Default::default(),
@@ -296,6 +301,18 @@ fn retry_config() -> RetryConfig {
         retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     }
+}
+
+/// Leaves out the cause, which could quote the key.
+fn unusable_google_credentials(source: &str) -> ObjectError {
+    invalid(Message::hinted(
+        format!(
+            "{source} is not the JSON key of a service account; workload identity federation (the type `external_account`) \
+             is not supported"
+        ),
+        "use a key of the type `service_account`, or `--ambient-credentials true` with an identity that Google Cloud \
+         attaches to the machine or the pod",
+    ))
 }
 
 /// Leaves out the cause, which could quote the key.

@@ -1,21 +1,18 @@
 //! Copies objects of any size within the bucket, without transferring their content.
 
 use std::ops::Range;
-use std::time::Instant;
 
 use argosy_util::percent;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
 use super::client::{Client, ObjectError, ObjectVersion, Provider};
-use super::limits::{
-    CONCURRENT_PART_COPIES, COPY_PART_BYTES, COPY_POLL_INTERVAL, COPY_TIMEOUT, MAX_COPY_BYTES, MAX_PARTS,
-};
+use super::limits::{CONCURRENT_PART_COPIES, COPY_PART_BYTES, MAX_COPY_BYTES, MAX_PARTS};
 use super::multipart::{Current, Multipart};
 use super::request::{Condition, RawRequest};
 
 /// The headers that a copy in parts must set itself, besides user metadata.
-const CONTENT_HEADERS: [&str; 5] = [
+pub(super) const CONTENT_HEADERS: [&str; 5] = [
     "cache-control",
     "content-disposition",
     "content-encoding",
@@ -41,7 +38,6 @@ impl Client {
     /// # Errors
     /// Returns [`ObjectError::Precondition`] if the source has changed, or if the condition of `put` does not hold.
     pub async fn copy(&self, source: &ObjectVersion, put: RawRequest) -> Result<String, ObjectError> {
-        let target = &put.key;
         let condition = &put.condition;
         let request = put.clone().results_in("etag", &source.etag);
         let request = self.with_source(request, source);
@@ -60,38 +56,18 @@ impl Client {
                 self.copy_in_parts(source, &put).await
             }
             Provider::S3 { .. } | Provider::Gcs { .. } => self.send(self.creating(request)).await?.etag(),
-            Provider::Azure { .. } => self.copy_blob(request, target).await,
+            Provider::Azure { ref store, .. } => self.copy_blob(store, source, put).await,
         }
     }
 
-    /// Makes a request copy from `source`, which must still have its entity tag.
+    /// Makes a request to S3 or GCS copy from `source`, which must still have its entity tag.
     pub fn with_source(&self, request: RawRequest, source: &ObjectVersion) -> RawRequest {
-        let (location, condition, bucket) = match self.provider {
-            Provider::S3 { .. } => ("x-amz-copy-source", "x-amz-copy-source-if-match", &self.bucket),
-            Provider::Gcs { .. } => ("x-goog-copy-source", "x-goog-copy-source-if-match", &self.bucket),
-            Provider::Azure { .. } => (
-                "x-ms-copy-source",
-                "x-ms-source-if-match",
-                &self.transport.preferred.url,
-            ),
+        let (location, condition) = match self.provider {
+            Provider::Gcs { .. } => ("x-goog-copy-source", "x-goog-copy-source-if-match"),
+            _ => ("x-amz-copy-source", "x-amz-copy-source-if-match"),
         };
-        let path = format!("{bucket}/{}", percent::encode_path(source.key.as_bytes()));
+        let path = format!("{}/{}", self.bucket, percent::encode_path(source.key.as_bytes()));
         request.header(location, &path).header(condition, &source.etag)
-    }
-
-    /// Azure may acknowledge a copy before it has made it.
-    async fn copy_blob(&self, request: RawRequest, target: &str) -> Result<String, ObjectError> {
-        let started_at = Instant::now();
-        let mut response = self.send(request).await?;
-        let id = response.header("x-ms-copy-id").to_owned();
-        while response.header("x-ms-copy-status") == "pending" && started_at.elapsed() < COPY_TIMEOUT {
-            tokio::time::sleep(COPY_POLL_INTERVAL).await;
-            response = self.send(RawRequest::new(Method::HEAD, target)).await?;
-        }
-        if response.header("x-ms-copy-status") != "success" || response.header("x-ms-copy-id") != id {
-            return Err(ObjectError::Request("the copy was not completed".into()));
-        }
-        response.etag()
     }
 
     async fn copy_in_parts(&self, source: &ObjectVersion, put: &RawRequest) -> Result<String, ObjectError> {
@@ -122,7 +98,11 @@ impl Client {
             let parts = stream::iter(ranges).map(copy_part);
             let parts: Vec<_> = parts.buffered(CONCURRENT_PART_COPIES).try_collect().await?;
             let complete = self.completion(&upload, &parts, "").conditional_like(put);
-            self.send(complete).await?.etag()
+            match self.complete(complete).await {
+                // The source is still there, so the caller can start again.
+                Err(ObjectError::Superseded) => Err(ObjectError::Precondition),
+                completed => completed,
+            }
         };
         let result = copied.await;
         if result.is_err() {

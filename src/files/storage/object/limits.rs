@@ -22,8 +22,6 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 pub const MIN_SEND_BYTES_PER_SECOND: usize = 64 * 1024;
 /// Time allowed for a copy, or for assembling an object from its parts.
 pub const COPY_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Time between checks of a copy that Azure makes in the background.
-pub const COPY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// While a request waits, an endpoint that has been silent for this long gets a health check.
 pub const PING_AFTER: Duration = Duration::from_secs(2);
@@ -41,7 +39,7 @@ pub const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum delay between retries.
 pub const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// S3 copies larger objects in parts of at least this size.
+/// Larger objects are copied in parts of at least this size. Azure copies no more in one request.
 pub const COPY_PART_BYTES: u64 = if cfg!(test) { 5 * MIB } else { 256 * MIB };
 /// Maximum size of a copy in one request, according to the S3 API. Garage has no limit.
 pub const MAX_COPY_BYTES: u64 = 5 * 1024 * MIB;

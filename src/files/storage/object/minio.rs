@@ -48,7 +48,8 @@ impl Client {
         let is_unavailable = matches!(status.as_u16(), 429 | 502..=504);
         if quorum.is_none() && is_unavailable {
             let code = String::new();
-            return Err(ObjectError::Status { status, code });
+            let text = "its health check has failed".to_owned();
+            return Err(ObjectError::Status { status, code, text });
         }
         Ok(quorum)
     }

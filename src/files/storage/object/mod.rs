@@ -4,6 +4,7 @@
 //! one has a *marker*, which is an empty object with just that key.
 
 mod archive;
+mod azure;
 mod backend;
 mod budget;
 mod cache;
@@ -26,6 +27,8 @@ mod repair;
 mod request;
 mod reservation;
 mod retry;
+mod self_test;
+mod service;
 mod sign;
 mod space;
 #[cfg(test)]

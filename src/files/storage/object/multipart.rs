@@ -54,7 +54,7 @@ pub(super) struct Current {
 
 impl Client {
     /// Returns the header of the metadata by which an upload recognizes its object after a lost response.
-    fn mark_header(&self) -> &'static str {
+    pub(super) fn mark_header(&self) -> &'static str {
         match self.provider {
             Provider::S3 { .. } => S3_MARK_HEADER,
             Provider::Azure { .. } => "x-ms-meta-argosyupload",
@@ -104,7 +104,7 @@ impl Client {
             return Ok((index, self.send(upload.part_request(index).body(body)).await?.etag()?));
         }
 
-        // The IDs of one blob must have the same length.
+        // The IDs of one blob must have the same length. Its key is unique, so they need not be.
         let id = format!("{index:06}");
         let request = RawRequest::new(Method::PUT, &upload.key).query("comp", "block");
         self.send(request.query("blockid", &BASE64_STANDARD.encode(&id)).body(body))
@@ -149,6 +149,30 @@ impl Client {
         let parts: String = parts.iter().map(part).collect();
         let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         upload.request(Method::POST).body(body)
+    }
+
+    /// Returns whether the parts of a client's upload, which can take days, may be sent to its target. Otherwise they are
+    /// assembled in the staging folder, and copied.
+    pub(super) async fn completes_in_place(&self) -> Result<bool, ObjectError> {
+        Ok(!self.is_coordinated().await? && self.service().await?.orders_by_completion())
+    }
+
+    /// Sends the [`completion`](Self::completion) of an upload to a key that others may change, and returns the entity tag.
+    ///
+    /// # Errors
+    /// Returns [`ObjectError::NotVisible`] unless the object is then there. Amazon S3 also confirms an upload that another
+    /// change of its key has overtaken.
+    pub(super) async fn complete(&self, completion: RawRequest) -> Result<String, ObjectError> {
+        let key = completion.key.clone();
+        let etag = self.send(completion).await?.etag()?;
+
+        if self.is_s3() && !self.is_coordinated().await? {
+            let found = self.head(&key).await?;
+            found
+                .filter(|found| found.etag == etag)
+                .ok_or(ObjectError::NotVisible)?;
+        }
+        Ok(etag)
     }
 
     /// Discards the parts of an upload. Azure does that itself after a week.

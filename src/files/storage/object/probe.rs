@@ -16,9 +16,10 @@ use super::conditions::random_id;
 use super::connect::Connector;
 use super::limits::{BRIEF_RETRY_TIMEOUT, PAGE_KEYS};
 use super::request::RawRequest;
+use super::self_test;
 use super::space::{FreeSpace, SpaceError};
 use crate::limits::{ABANDONED_MARKER_MILLIS, MAX_MARKERS};
-use crate::{ProbeError, ProbeTarget, Sharing, StorageError};
+use crate::{Behaviour, ProbeError, ProbeTarget, Sharing, StorageError};
 
 /// The start of a marker's name.
 const MARKER_PREFIX: &str = "probe-";
@@ -111,6 +112,13 @@ impl ProbeTarget for Connector {
                 .send_if_exists(marker_request(client, Method::DELETE, marker))
                 .await;
             removed.map(drop).map_err(unwritable)
+        })
+    }
+
+    fn test_behaviours(&self) -> BoxFuture<'_, Result<Vec<Behaviour>, ProbeError>> {
+        Box::pin(async move {
+            let client = self.client().await.map_err(unreachable)?;
+            self_test::run(client).await.map_err(unwritable)
         })
     }
 

@@ -152,6 +152,11 @@ impl RawRequest {
         self.headers.iter().any(|(name, _)| name.ends_with("-copy-source"))
     }
 
+    /// Returns whether the body is the content of an object or a part.
+    pub fn has_content(&self) -> bool {
+        matches!(self.operation(), "put" | "put-part")
+    }
+
     pub fn is_completion(&self) -> bool {
         self.operation() == "complete-upload"
     }

@@ -1,6 +1,7 @@
 //! Repeats requests until their time has passed, and moves them to another endpoint.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
@@ -20,7 +21,7 @@ use super::limits::{
 };
 use super::request::{Condition, RawRequest, RawResponse};
 use super::transport::{Endpoint, timed_out};
-use super::wire::error_code;
+use super::wire::{error_code, error_message};
 
 /// A failed attempt.
 pub struct Failure {
@@ -159,6 +160,7 @@ impl Client {
         let endpoint = self.transport.current();
         let started_at = Instant::now();
         let signed = self.sign(request, &endpoint.url, expires).await?;
+        let has_md5 = signed.headers().contains_key("content-md5");
 
         let mut silence = retry.response_timeout();
         let limit = if request.is_copy() || request.is_completion() {
@@ -192,10 +194,10 @@ impl Client {
             Ok((status, response))
                 if status.is_success() && !request.method.is_safe() && response.text().contains("<Error>") =>
             {
-                Err(refusal(StatusCode::INTERNAL_SERVER_ERROR, &response))
+                Err(self.adapt_to(request, has_md5, refusal(StatusCode::INTERNAL_SERVER_ERROR, &response)))
             }
             Ok((status, response)) if status.is_success() => Ok(response),
-            Ok((status, response)) => Err(refusal(status, &response)),
+            Ok((status, response)) => Err(self.adapt_to(request, has_md5, refusal(status, &response))),
             Err(error) => {
                 endpoint.pool.discard_connections();
                 Err(Failure {
@@ -216,6 +218,24 @@ impl Client {
         transport.gave_up_at.lock().take_if(|_| result.is_ok());
         *endpoint.failed_at.lock() = result.as_ref().is_err_and(Failure::is_of_endpoint).then(Instant::now);
         result
+    }
+
+    /// Handles the refusals that mean something else for `request` than for other requests.
+    fn adapt_to(&self, request: &RawRequest, had_md5: bool, failure: Failure) -> Failure {
+        let ObjectError::Status { code, .. } = &failure.error else {
+            return failure;
+        };
+
+        match code.as_str() {
+            // Amazon S3 then requires a new upload.
+            "ConditionalRequestConflict" if request.is_completion() => ObjectError::Superseded.into(),
+            // Hashing slows large uploads down, so it is done only for a store that asks for it.
+            "InvalidRequest" | "MissingContentMD5" if request.has_content() && !had_md5 => {
+                self.needs_md5.store(true, Ordering::Relaxed);
+                Failure::temporary(failure.error)
+            }
+            _ => failure,
+        }
     }
 
     /// Returns once `endpoint` has responded to nothing for `limit`. This tells a server that hangs from a long request.
@@ -271,7 +291,12 @@ fn refusal(status: StatusCode, response: &RawResponse) -> Failure {
     let code = error_code(&response.text());
     let is_temporary = matches!(status.as_u16(), 408 | 429 | 500 | 502..=504)
         || matches!(&*code, "ConditionalRequestConflict" | "RequestTimeout");
-    let error = status_error(status, code);
+    let text = match error_message(&response.text()) {
+        Some(message) => format!("{code} ({message})"),
+        None if code.is_empty() => "no reason".to_owned(),
+        None => code.clone(),
+    };
+    let error = status_error(status, code, text);
     Failure {
         is_temporary: is_temporary && matches!(error, ObjectError::Status { .. }),
         is_pending: matches!(status, StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT),
@@ -279,7 +304,7 @@ fn refusal(status: StatusCode, response: &RawResponse) -> Failure {
     }
 }
 
-fn status_error(status: StatusCode, code: String) -> ObjectError {
+fn status_error(status: StatusCode, code: String, text: String) -> ObjectError {
     let fix = |detail: &str, hint: &str| ObjectError::Configuration(Message::hinted(detail, hint));
     match (status.as_u16(), code.as_str()) {
         (_, "NoSuchBucket" | "ContainerNotFound") => fix("the bucket or container does not exist", "create it first"),
@@ -290,6 +315,6 @@ fn status_error(status: StatusCode, code: String) -> ObjectError {
             code: status.to_string(),
         },
         (401 | 403, _) => ObjectError::Denied { code },
-        _ => ObjectError::Status { status, code },
+        _ => ObjectError::Status { status, code, text },
     }
 }

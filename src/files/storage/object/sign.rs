@@ -1,16 +1,20 @@
 //! Turns a request into a signed HTTP request for one endpoint.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::sha256;
 use argosy_util::percent;
 use aws_lc_rs::hmac;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use http::Method;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
+use http_body_util::BodyExt;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::azure::AzureAuthorizer;
-use object_store::client::HttpRequest;
+use object_store::client::{HttpRequest, HttpRequestBody};
 
 use super::client::{Client, ObjectError, Provider, request_error};
 use super::request::{Condition, RawRequest};
@@ -37,6 +41,10 @@ impl Client {
         }
         if matches!(raw.method, Method::PUT | Method::POST) {
             builder = builder.header(CONTENT_LENGTH, raw.body.content_length());
+        }
+
+        if raw.has_content() && self.needs_md5.load(Ordering::Relaxed) {
+            builder = builder.header("content-md5", content_md5(raw.body.clone()).await?);
         }
 
         if let Some(expires) = expires
@@ -82,8 +90,8 @@ impl Client {
                     AwsAuthorizer::new(&credential, "s3", region).with_sign_payload(raw.body.as_bytes().is_some());
                 authorizer.try_authorize(&mut request, None)?;
             }
-            Provider::Azure { credentials, account } => {
-                let credential = credentials.get_credential().await?;
+            Provider::Azure { store, account } => {
+                let credential = store.credentials().get_credential().await?;
                 AzureAuthorizer::new(&credential, account).try_authorize(&mut request)?;
             }
             Provider::Gcs { .. } => {}
@@ -91,6 +99,14 @@ impl Client {
 
         Ok(request)
     }
+}
+
+async fn content_md5(mut body: HttpRequestBody) -> Result<String, ObjectError> {
+    let mut hash = md5::Context::new();
+    while let Some(frame) = body.frame().await {
+        hash.consume(frame.map_err(request_error)?.into_data().unwrap_or_default());
+    }
+    Ok(BASE64_STANDARD.encode(hash.finalize().0))
 }
 
 fn join_query(query: &[(&str, String)]) -> String {

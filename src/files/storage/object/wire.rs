@@ -1,6 +1,7 @@
 //! The little XML and percent-encoding that the requests of [`Client`](super::client::Client) need.
 
 use argosy_util::percent;
+use argosy_util::text::excerpt;
 
 /// Iterates over the raw content of the elements named `name`, which must have no attributes and must not be nested.
 pub fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -31,6 +32,13 @@ pub fn decode_key(key: &str) -> Option<String> {
 /// Puts an entity tag in quotes, unless it has them.
 pub fn quote(etag: &str) -> String {
     format!("\"{}\"", etag.trim_matches('"'))
+}
+
+/// Returns the explanation in an error document, on one line.
+pub fn error_message(xml: &str) -> Option<String> {
+    const MAX_CHARS: usize = 200;
+
+    Some(excerpt(text(xml, "Message")?.lines().next()?, MAX_CHARS))
 }
 
 /// Returns the code in an error document, such as `NoSuchBucket`, or an empty string. The rest of the document can repeat

@@ -15,6 +15,10 @@ const MAX_RECORDED_REQUESTS: usize = 100_000;
 pub enum Fault {
     /// Responds with this status. The request has no effect.
     Status(u16),
+    /// Responds with this status and error code. The request has no effect.
+    Refuse(u16, &'static str),
+    /// Confirms the completion of a multipart upload. The request has no effect.
+    Swallow,
     /// Responds with `503 SlowDown`. The request has no effect.
     SlowDown,
     /// Waits, then forwards the request.
@@ -56,6 +60,8 @@ type Rule = Box<dyn FnMut(&RelayedRequest) -> Option<Fault> + Send>;
 struct State {
     rule: Mutex<Option<Rule>>,
     requests: Mutex<Vec<RelayedRequest>>,
+    /// Replaces the `Server` header of each response.
+    server: Mutex<Option<&'static str>>,
     stopped: AtomicBool,
 }
 
@@ -101,6 +107,11 @@ impl Relay {
         *self.state.rule.lock() = Some(Box::new(rule));
     }
 
+    /// Makes the responses of MinIO name another server from now on.
+    pub fn pose_as(&self, server: &'static str) {
+        *self.state.server.lock() = Some(server);
+    }
+
     /// Stops injecting faults.
     pub fn heal(&self) {
         *self.state.rule.lock() = None;
@@ -130,6 +141,15 @@ fn serve(mut client: &TcpStream, upstream: SocketAddr, state: &State) -> io::Res
     let fault = state.rule.lock().as_mut().and_then(|rule| rule(&request));
     match fault {
         Some(Fault::Status(status)) => return respond(client, &request, status, "InjectedError"),
+        Some(Fault::Refuse(status, code)) => return respond(client, &request, status, code),
+        Some(Fault::Swallow) => {
+            let result = "<CompleteMultipartUploadResult><ETag>0-1</ETag></CompleteMultipartUploadResult>";
+            let length = result.len();
+            return write!(
+                client,
+                "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{result}"
+            );
+        }
         Some(Fault::SlowDown) => return respond(client, &request, 503, "SlowDown"),
         Some(Fault::CutBefore) => return Ok(()),
         Some(Fault::Delay(delay)) => std::thread::sleep(delay),
@@ -139,7 +159,8 @@ fn serve(mut client: &TcpStream, upstream: SocketAddr, state: &State) -> io::Res
     // A server may respond with an error before it has read the body.
     let _ = server.write_all(&message);
     drop(message);
-    if matches!(fault, None | Some(Fault::Delay(_))) {
+    let name = *state.server.lock();
+    if name.is_none() && matches!(fault, None | Some(Fault::Delay(_))) {
         return io::copy(&mut server, &mut client).map(drop);
     }
     let mut response = Vec::new();
@@ -147,6 +168,11 @@ fn serve(mut client: &TcpStream, upstream: SocketAddr, state: &State) -> io::Res
     match fault {
         Some(Fault::ErrorAfter) => respond(client, &request, 500, "InternalError"),
         Some(Fault::CutResponse) => client.write_all(&response[..body_offset(&response).midpoint(response.len())]),
+        None | Some(Fault::Delay(_)) => {
+            let (head, body) = response.split_at(body_offset(&response));
+            let head = String::from_utf8_lossy(head).replace("MinIO", name.unwrap_or_default());
+            client.write_all(&[head.as_bytes(), body].concat())
+        }
         _ => Ok(()),
     }
 }

@@ -1,8 +1,9 @@
 //! Cuts the writes of an upload into parts. No I/O.
 
-use argosy_util::error::{Explain, explained};
+use argosy_util::error::{Explain, Message, explained};
 use bytes::Bytes;
 
+use crate::object::service::Service;
 use crate::{ReorderBuffer, ReorderLimits, StorageError};
 
 pub(super) const MIB: usize = 1024 * 1024;
@@ -18,13 +19,19 @@ const PART_SIZES: [(usize, usize); 5] = [
     (3_000, 32 * MIB),
     (10_000, 160 * MIB),
 ];
+/// The same where all parts must have one size.
+const EQUAL_PART_SIZES: [(usize, usize); 1] = [(10_000, 16 * MIB)];
 /// A buffer grows with its content up to this size, and then to a whole part at once.
 const SMALL_BUFFER_BYTES: usize = 256 * 1024;
 
 /// Returns the size of the part with this index. Fails if there can be no such part.
-pub(super) fn part_size(index: usize) -> Result<usize, StorageError> {
-    let size = PART_SIZES.iter().find(|(end, _)| index < *end).map(|(_, size)| *size);
-    size.ok_or_else(|| StorageError::Limit("a file on an object storage must not exceed 1 TiB".into()))
+pub(in crate::object) fn part_size(service: Service, index: usize) -> Result<usize, StorageError> {
+    let (sizes, limit) = match service {
+        Service::R2 => (EQUAL_PART_SIZES.as_slice(), "150 GiB"),
+        _ => (PART_SIZES.as_slice(), "1 TiB"),
+    };
+    let size = sizes.iter().find(|(end, _)| index < *end).map(|(_, size)| *size);
+    size.ok_or_else(|| StorageError::Limit(Message::new(format!("a file on this storage must not exceed {limit}"))))
 }
 
 /// Why a write cannot be buffered.
@@ -155,7 +162,7 @@ mod tests {
 
     #[test]
     fn part_sizes_never_shrink_and_hold_a_tebibyte_even_after_takeovers() {
-        let sizes: Vec<usize> = (0..).map_while(|index| part_size(index).ok()).collect();
+        let sizes: Vec<usize> = (0..).map_while(|index| part_size(Service::Other, index).ok()).collect();
         assert_eq!((sizes.len(), sizes[0]), (10_000, 5 * MIB));
         assert!(sizes.is_sorted());
         assert!(sizes[..9_500].iter().sum::<usize>() >= 1 << 40);

@@ -13,7 +13,7 @@
 //! | `uploads/OWNER/resumable/ID` | The record of an upload that is resumed by ID. |
 //! | `upload-data/ID/...` | Data after the last part, and the assembled upload. |
 
-mod buffer;
+pub(super) mod buffer;
 mod clean;
 mod content;
 mod file;
@@ -475,12 +475,11 @@ impl Uploads {
         let may_be_copied = options.is_stored_by_id && !request.mounted.storage.spec.encryption.enabled;
         let is_hashed = caller.policy.hashes_uploads() || may_be_copied;
 
-        let is_staged = options.inspect || !self.client.is_s3();
         let writer = Writer {
             uploads: self.clone(),
             location: info.location.clone(),
             status: Arc::new(Mutex::new(status)),
-            stream: PartStream::new(self.client.clone(), clock, file, is_staged, is_hashed),
+            stream: PartStream::new(self.client.clone(), clock, file, options.inspect, is_hashed),
             caller,
             mode,
             is_exclusive: options.create && options.exclusive,

@@ -25,6 +25,7 @@ use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion};
 use crate::object::multipart::{Multipart, Part};
 use crate::object::request::RawRequest;
+use crate::object::service::Service;
 use crate::object::space::Buffered;
 use crate::{PrefixHash, StorageError};
 
@@ -60,7 +61,7 @@ pub(super) struct PartStream {
     clock: Clock,
     /// The record as it will be saved next.
     pub(super) file: RecordFile,
-    /// Whether the parts are assembled in the staging folder.
+    /// Whether the parts are assembled in the staging folder even where the store could do that at the target.
     is_staged: bool,
     /// The key beside the target that gets the content instead, if the caller has asked for that.
     pub(super) content_key: Option<String>,
@@ -152,7 +153,7 @@ impl PartStream {
 
     pub(super) async fn write(&mut self, mut offset: u64, mut data: &[u8]) -> Result<(), StorageError> {
         while !data.is_empty() {
-            let size = part_size(self.next_index)?;
+            let size = self.part_size().await?;
             let early = if offset > self.length() { data.len() } else { 0 };
             self.load(early).await?;
             let length = self.buffer.accepts(offset, data.len(), size)?;
@@ -162,12 +163,12 @@ impl PartStream {
             self.buffer.write(offset, &data[..length], size);
             offset += length as u64;
             data = &data[length..];
-            while self.buffer.tail().len() == part_size(self.next_index)? {
+            while self.buffer.tail().len() == self.part_size().await? {
                 self.send_buffer().await?;
                 // Early data must not get into a part before the rest of this write has replaced it.
                 if data.is_empty() && self.has_gap() {
                     self.load(0).await?;
-                    self.buffer.advance(part_size(self.next_index)?);
+                    self.buffer.advance(self.part_size().await?);
                 }
             }
         }
@@ -179,9 +180,12 @@ impl PartStream {
     /// number of bytes copied.
     pub(super) async fn copy_from(&mut self, source: &ObjectVersion, length: u64) -> Result<u64, StorageError> {
         let end = length.min(source.size);
-        while self.client.is_s3() && end - self.length() >= part_size(self.next_index)? as u64 {
+        while self.client.is_s3() && end - self.length() >= self.part_size().await? as u64 {
             let start = self.length();
-            let size = COPIED_PART_BYTES.min(end - start);
+            let size = match self.client.service().await? {
+                Service::R2 => self.part_size().await? as u64,
+                _ => COPIED_PART_BYTES.min(end - start),
+            };
             let (upload, index) = self.next_part(size).await?;
             let client = self.client.clone();
             let source = source.clone();
@@ -398,6 +402,12 @@ impl PartStream {
         compared + 2 * BLOCK_BYTES + (part_bytes % BLOCK_BYTES as u64) as usize
     }
 
+    fn part_size(&self) -> impl Future<Output = Result<usize, StorageError>> + use<> {
+        let client = self.client.clone();
+        let index = self.next_index;
+        async move { part_size(client.service().await?, index) }
+    }
+
     fn early_bytes(&self) -> usize {
         let unloaded = self.unloaded.iter().flatten().map(|(_, length)| length);
         self.buffer.early.bytes() + unloaded.sum::<usize>()
@@ -413,7 +423,7 @@ impl PartStream {
         let upload = match self.record().multipart.clone() {
             Some(upload) => upload,
             None => {
-                let key = if self.is_staged || self.client.is_coordinated().await? {
+                let key = if self.is_staged || !self.client.completes_in_place().await? {
                     self.data_key("content")
                 } else {
                     self.content_key.as_ref().unwrap_or(&self.record().target).clone()
@@ -510,7 +520,7 @@ impl PartStream {
 
     /// Makes the buffer usable, with memory for a part and `more` bytes of early writes.
     async fn load(&mut self, more: usize) -> Result<(), StorageError> {
-        let size = part_size(self.next_index)?;
+        let size = self.part_size().await?;
         let needed = size + (self.early_bytes() + more).next_multiple_of(REORDER_STEP_BYTES);
         self.reserve(needed as u64, size as u64).await?;
 

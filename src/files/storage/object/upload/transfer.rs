@@ -1,7 +1,9 @@
 //! The operations of transfers.
 //!
 //! On S3, a temporary object is a multipart upload to its target, and completing that consumes it. A record in the
-//! staging folder holds its ID and parts.
+//! staging folder holds its ID and parts. Amazon S3 lets a later change of the key take precedence, so the completion
+//! requires what was there when the upload began, and counts only once its object has been seen. The record is removed
+//! after that, or with the object. An upload that is gone while its record remains is in doubt.
 //!
 //! On Garage, a completion that was interrupted can be neither repeated nor safely aborted. So on a store without
 //! conditional writes, the content is an object in the staging folder that is copied to its target, and the multipart
@@ -15,7 +17,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
@@ -42,7 +43,7 @@ use crate::object::download::Reader;
 use crate::object::limits::{FIRST_RETRY_DELAY, MAX_COPY_BYTES};
 use crate::object::multipart::{Multipart, Part};
 use crate::object::rename::exists;
-use crate::object::request::{Condition, RawRequest};
+use crate::object::request::{Condition, Doubt, RawRequest};
 use crate::object::space::Buffered;
 use crate::transfer::{MAX_LISTED_TEMPORARIES, TEMPORARY_FOLDER, stream_chunks, stream_file};
 use crate::{
@@ -54,8 +55,6 @@ use crate::{
 const CONTENT_SUFFIX: &str = ".content";
 /// Parts of one file that are sent at the same time.
 const CONCURRENT_PARTS: usize = 4;
-/// A younger multipart upload has not expired. MinIO removes one after a day, and a lifecycle rule can too.
-const UNEXPIRED_MILLIS: i64 = 12 * 3_600_000;
 /// How long a deletion waits for the record of its object.
 const LEFTOVER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Precedes the percent-encoded name of a temporary object in its mark.
@@ -65,7 +64,14 @@ const MARK_PREFIX: &str = "transfer/";
 #[derive(Clone, Serialize, Deserialize)]
 struct Record {
     upload: Multipart,
+    /// Nodes of level 1 require it.
     started: UnixMillis,
+    /// With conditional writes, the entity tag of what was at the target when the upload began.
+    #[serde(default)]
+    original: Option<String>,
+    /// Whether the store has refused the completion, and the upload is known never to have been completed.
+    #[serde(default)]
+    is_superseded: bool,
     /// Empty until the upload is finished.
     parts: Vec<Part>,
     /// The metadata by which the published object is recognized.
@@ -141,8 +147,7 @@ impl Client {
         }
 
         let Some(content) = content else {
-            let completion = self.completion(&record.upload, &record.parts, &record.mark);
-            return self.send(completion.only_if(condition)).await?.etag().map(drop);
+            return self.complete_at_target(keys, record, condition).await;
         };
 
         let note_attempt = || {
@@ -159,6 +164,37 @@ impl Client {
         self.coordinate(&request, Some(&note_attempt)).await?;
 
         self.abort_multipart(&record.upload).await
+    }
+
+    /// Publishes the parts on a store with conditional writes. If the target has changed, this gives the upload up.
+    async fn complete_at_target(&self, keys: &Keys, record: &Record, condition: &Condition) -> Result<(), ObjectError> {
+        let may_replace = *condition == Condition::Any;
+        let original = record.original.clone().filter(|_| may_replace);
+        let doubt = Doubt::default();
+        let completion = self.completion(&record.upload, &record.parts, &record.mark);
+        let mut completion = completion.only_if(&original.map_or(Condition::Absent, Condition::Version));
+        completion.doubt = Some(doubt.clone());
+
+        let refusal = match self.complete(completion).await {
+            Err(error @ (ObjectError::Precondition | ObjectError::NotFound | ObjectError::Superseded)) => error,
+            completed => return completed.map(drop),
+        };
+        match self.current(&record.upload.key).await? {
+            // The response to an earlier attempt was lost.
+            Some(current) if current.mark == record.mark => return Ok(()),
+            Some(_) if !may_replace && refusal == ObjectError::Precondition => return Err(refusal),
+            _ => {}
+        }
+
+        let is_refused_at_once = refusal == ObjectError::Superseded && !doubt.is_set();
+        if is_refused_at_once || self.check_multipart(record).await.is_ok() {
+            self.abort_multipart(&record.upload).await?;
+
+            let mut record = record.clone();
+            record.is_superseded = true;
+            self.save_transfer_record(&keys.record, &record).await?;
+        }
+        Err(ObjectError::Superseded)
     }
 
     /// Repeats a publication that a lookup has found as `version`, because it may have reached only one server.
@@ -178,7 +214,7 @@ impl Client {
         self.remove_temporary(keys).await
     }
 
-    async fn state_of_upload(&self, keys: &Keys, now: UnixMillis) -> Result<TemporaryState, ObjectError> {
+    async fn state_of_upload(&self, keys: &Keys) -> Result<TemporaryState, ObjectError> {
         let record = self.read_record::<Record>(&keys.record).await?;
 
         // The servers that answer may change in between, so the target is looked up on both sides of the check.
@@ -197,16 +233,18 @@ impl Client {
             return Ok(TemporaryState::Present);
         }
 
-        if self.is_coordinated().await? {
-            // The record is read again, because an attempt may have been made or the file collected in between.
-            if !self.read_record::<Record>(&keys.record).await?.is_attempted {
-                return Ok(TemporaryState::Aborted);
-            }
-        } else if now.0.saturating_sub(record.started.0) <= UNEXPIRED_MILLIS {
-            return Ok(TemporaryState::Consumed);
-        }
-
-        Ok(TemporaryState::Missing)
+        // The record is read again, because an attempt may have been made or the file collected in between.
+        let record = self.read_record::<Record>(&keys.record).await?;
+        let is_unpublished = if self.is_coordinated().await? {
+            !record.is_attempted
+        } else {
+            record.is_superseded
+        };
+        Ok(if is_unpublished {
+            TemporaryState::Aborted
+        } else {
+            TemporaryState::Missing
+        })
     }
 
     /// Sends `delete`, a deletion of `object`, and then removes what an interrupted publication of that object has left.
@@ -230,13 +268,11 @@ impl Client {
     /// Returns the keys of the temporary object from which `object` was published, if its record is still there.
     async fn find_leftover(&self, object: &ObjectVersion) -> Option<Keys> {
         let keys = self.temporary_keys(object.temporary_name.as_ref()?);
-        if !self.is_coordinated().await.ok()? {
-            return None;
-        }
+        let is_coordinated = self.is_coordinated().await.ok()?;
 
         // A copy of the object has the same mark.
         let record = self.read_record::<Record>(&keys.record).await.ok()?;
-        (record.is_attempted && record.upload.key == object.key).then_some(keys)
+        ((record.is_attempted || !is_coordinated) && record.upload.key == object.key).then_some(keys)
     }
 
     /// Looks up a file that a transfer is about to remove. Fails with `NotFound` only if it stays absent.
@@ -325,6 +361,9 @@ impl Writer {
     async fn start(&mut self) -> Result<(), ObjectError> {
         let record = &mut self.record;
         let key = record.upload.key.clone();
+        if !self.client.stages_temporaries().await? {
+            record.original = self.client.head(&key).await?.map(|original| original.etag);
+        }
         record.upload = self.client.start_multipart(key, &record.mark).await?;
 
         self.client.save_transfer_record(&self.keys.record, record).await
@@ -362,7 +401,7 @@ impl Writer {
 impl FileWriter for Writer {
     async fn write(&mut self, mut data: Bytes) -> Result<(), StorageError> {
         while !data.is_empty() {
-            let size = part_size(self.next_index)?;
+            let size = part_size(self.client.service().await?, self.next_index)?;
             if self.buffer.is_empty() {
                 // A transfer cannot give its buffer up as a client's upload does, so it never waits for the budget.
                 // Without a share of it, it holds only one part.
@@ -403,7 +442,7 @@ impl FileWriter for Writer {
 
         // Garage adds references to the blocks of the source, whatever its size.
         if client.is_coordinated().await? {
-            if source.size > MAX_COPY_BYTES && !client.is_garage.load(Ordering::Relaxed) {
+            if source.size > MAX_COPY_BYTES && !client.is_garage() {
                 return Ok(false);
             }
             let put = client.marked_put(&self.keys.content, Bytes::new(), &self.record.mark);
@@ -530,6 +569,8 @@ impl TransferBackend for ObjectBackend {
             upload: Multipart { key, id: String::new() },
             mark: format!("{MARK_PREFIX}{}", percent::encode(name)),
             is_attempted: false,
+            original: None,
+            is_superseded: false,
             content_upload: None,
             started: self.environment.clock.now(),
             parts: Vec::new(),
@@ -577,7 +618,7 @@ impl TransferBackend for ObjectBackend {
             });
         }
 
-        match client.state_of_upload(&keys, self.environment.clock.now()).await {
+        match client.state_of_upload(&keys).await {
             // Its record or its content has been removed.
             Err(ObjectError::NotFound) => Ok(TemporaryState::Consumed),
             state => Ok(state?),

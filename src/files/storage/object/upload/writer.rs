@@ -512,15 +512,14 @@ impl Writer {
 
             let result = match (&self.reader, &record.multipart) {
                 (Some(staged), _) => client.copy(staged.object(), put).await,
-                (None, multipart) => {
-                    let request = match multipart {
-                        Some(upload) if data.is_none() => client.completion(upload, &record.stored.parts, mark),
-                        _ => client.marked_put(target, data.cloned().unwrap_or_default(), mark),
-                    };
-                    client
-                        .send(request.conditional_like(&put))
-                        .await
-                        .and_then(|response| response.etag())
+                (None, Some(upload)) if data.is_none() => {
+                    let completion = client.completion(upload, &record.stored.parts, mark);
+                    client.complete(completion.conditional_like(&put)).await
+                }
+                (None, _) => {
+                    let request = client.marked_put(target, data.cloned().unwrap_or_default(), mark);
+                    let response = client.send(request.conditional_like(&put)).await;
+                    response.and_then(|response| response.etag())
                 }
             };
 

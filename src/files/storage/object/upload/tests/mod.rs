@@ -2,6 +2,7 @@
 
 mod coordination;
 mod outages;
+mod providers;
 
 use std::sync::Arc;
 use std::time::Duration;
