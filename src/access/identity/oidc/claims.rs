@@ -1,5 +1,7 @@
 //! Derives a user's identity from the claims of the ID token and the userinfo endpoint.
 
+use std::collections::BTreeSet;
+
 use argosy_auth::provider::{ExternalIdentity, ProviderError, ReasonCode};
 use argosy_model::catalog::{IdentityProvider, OidcProvider};
 use argosy_model::clock::UnixMillis;
@@ -41,7 +43,16 @@ impl<'a> Claims<'a> {
     /// Returns whether a claim that the sign-on needs is missing, so that the userinfo endpoint should be asked.
     pub(super) fn is_incomplete(&self) -> bool {
         let lacks_groups = self.uses_groups() && self.get(&self.spec.groups_claim).is_none();
-        self.get(&self.spec.username_claim).is_none() || (lacks_groups && !self.has_group_overage())
+        let lacks_name = match self.spec.username_claim.as_str() {
+            "email" => self.verified_email().is_none(),
+            claim => self.get(claim).is_none(),
+        };
+        lacks_name || (lacks_groups && !self.has_group_overage())
+    }
+
+    /// Returns whether the userinfo endpoint may add to what is known about the address. Okta verifies it only there.
+    pub(super) fn lacks_verified_email(&self) -> bool {
+        self.verified_email().is_none() && self.spec.scopes.iter().any(|scope| scope == "email")
     }
 
     /// Adds the response of the userinfo endpoint.
@@ -75,6 +86,7 @@ impl<'a> Claims<'a> {
             subject: self.subject.clone(),
             groups: self.provider.relevant_groups(groups.iter().filter_map(Value::as_str)),
             email: self.verified_email(),
+            aliases: self.aliases(),
             ..ExternalIdentity::new(name.clone(), username, now)
         })
     }
@@ -97,15 +109,22 @@ impl<'a> Claims<'a> {
     }
 
     fn verified_email(&self) -> Option<String> {
-        let source = self.sources.iter().find(|source| source.contains_key("email"))?;
+        let email = self.get("email")?;
+        let sources = self.sources.iter().filter(|source| source.get("email") == Some(email));
+
         // Amazon Cognito sends the flag as a string.
-        let is_verified = source
-            .get("email_verified")
-            .is_some_and(|flag| *flag == true || *flag == "true");
-        if !is_verified {
-            return None;
-        }
-        short_text(source.get("email"))
+        let flag = sources.filter_map(|source| source.get("email_verified")).next()?;
+        short_text(Some(email)).filter(|_| *flag == true || *flag == "true")
+    }
+
+    /// Returns the other addresses of the user. Entra ID verifies none, and often sends only the sign-in name.
+    fn aliases(&self) -> Vec<String> {
+        let verified = self.verified_email();
+        let texts = ["email", "upn", "preferred_username"].map(|claim| short_text(self.get(claim)));
+        let addresses = texts.into_iter().flatten().filter(|text| text.contains('@'));
+
+        let others = BTreeSet::from_iter(addresses.filter(|address| Some(address) != verified.as_ref()));
+        others.into_iter().collect()
     }
 
     fn uses_groups(&self) -> bool {

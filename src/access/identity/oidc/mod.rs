@@ -137,12 +137,19 @@ impl OidcClient {
         let verified = id_token::verify(&tokens.id_token, &header, discovery.keys_for(&header), &expected)?;
 
         let mut claims = Claims::new(verified, &self.spec, &self.context.spec)?;
-        if claims.is_incomplete()
+        let needs_userinfo = claims.is_incomplete();
+        if (needs_userinfo || claims.lacks_verified_email())
             && let (Some(endpoint), Some(token)) = (&discovery.metadata.userinfo_endpoint, &tokens.access_token)
         {
             let request = Request::get(endpoint).header(header::AUTHORIZATION, format!("Bearer {token}"));
-            let response = self.send(request, String::new()).await?;
-            claims.add_userinfo(parse::<ClaimSet>("userinfo endpoint", &response)?)?;
+            let response = self.send(request, String::new()).await;
+            match response.and_then(|response| parse::<ClaimSet>("userinfo endpoint", &response)) {
+                Ok(userinfo) => claims.add_userinfo(userinfo)?,
+                Err(error) if needs_userinfo => return Err(error),
+                Err(error) => {
+                    tracing::warn!(provider = %self.context.name, %error, "failed to ask for a user's e-mail address")
+                }
+            }
         }
 
         claims.to_identity(&self.context.name, self.context.clock.now())

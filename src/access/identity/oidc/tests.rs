@@ -39,7 +39,12 @@ async fn serve(listener: TcpListener, exchanges: Arc<Mutex<Exchanges>>) {
         let length = request.lines().find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         stream.read_exact(&mut body).await.unwrap();
-        let (status, response) = exchanges.lock().responses[request.split(' ').nth(1).unwrap()].clone();
+        let known = exchanges
+            .lock()
+            .responses
+            .get(request.split(' ').nth(1).unwrap())
+            .cloned();
+        let (status, response) = known.unwrap_or((404, Default::default()));
         request.push_str(std::str::from_utf8(&body).unwrap());
         exchanges.lock().requests.push(request);
         let response = format!("HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{response}");
@@ -360,7 +365,21 @@ async fn reads_the_username_groups_and_email_from_the_token_or_userinfo() {
     let unverified = || json!({"email": "ceo@example.org", "preferred_username": "ceo"});
     let identity = sign_on(none(), unverified(), none()).await.unwrap();
     assert_eq!((identity.username.as_str(), identity.email), ("U1", None));
-    assert!(fixture.requests("/userinfo").is_empty());
+    assert_eq!(identity.aliases, ["ceo@example.org"]);
+
+    let of_okta = json!({"email": "ceo@example.org", "email_verified": true});
+    let identity = sign_on(none(), unverified(), of_okta).await.unwrap();
+    assert_eq!(
+        (identity.email.as_deref(), identity.aliases.len()),
+        (Some("ceo@example.org"), 0)
+    );
+
+    let of_entra = json!({"preferred_username": "ceo@example.org"});
+    let identity = sign_on(none(), of_entra, none()).await.unwrap();
+    assert_eq!(
+        (identity.email, identity.aliases),
+        (None, vec!["ceo@example.org".to_owned()])
+    );
 
     let userinfo = json!({"name": "other", "groups": ["staff"], "email": "a@example.org", "email_verified": true});
     let identity = sign_on(merged(by_name(), &by_group()), json!({"name": "Alice"}), userinfo)

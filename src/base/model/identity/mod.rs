@@ -103,6 +103,9 @@ pub struct ExternalIdentity {
     /// The user's e-mail address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub email: Option<String>,
+    /// Addresses that the provider has not verified. They serve only to notice that two logins may be one person.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
     /// Replaces the home in the provider's spec. Its `path` is `/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<Mount>,
@@ -168,6 +171,7 @@ impl ExternalIdentity {
             username,
             groups: Vec::new(),
             email: None,
+            aliases: Vec::new(),
             home: None,
             mounts: Vec::new(),
             expires_at: None,

@@ -223,7 +223,8 @@ impl Person {
             // The subject is a user name, which the server may accept in any case.
             _ => format!("provider/{}/{}", identity.provider, subject.to_lowercase()),
         };
-        let further = identity.email.iter().chain([subject]).filter(|alias| !alias.is_empty());
+        let further = identity.email.iter().chain(&identity.aliases).chain([subject]);
+        let further = further.filter(|alias| !alias.is_empty());
         person.aliases.extend(further.map(|alias| alias.to_lowercase()));
         let key = ObjectKey::new(Kind::IdentityProvider, &identity.provider);
         person.issuers = view.change_requests.issuers_of(&key);
