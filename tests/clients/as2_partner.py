@@ -182,9 +182,14 @@ class Partner:
             message.mic = None
             receipt.build(message, status)
         if self.behavior == "wrong-digest":
+            self.correction = receipt.mdn_url, receipt.headers, receipt.content
             message.mic = base64.b64encode(bytes(32))
             receipt.build(message, status)
         return 200, None if self.behavior == "no-receipt" else receipt
+
+    def correct_receipt(self):
+        """Sends the valid receipt for the last message that got a wrong digest."""
+        return request(*self.correction)[0]
 
     def take_receipt(self, data):
         if self.behavior == "refuse-receipts":

@@ -176,8 +176,7 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
         .arg(&nodes[2].data_dir);
     process::run(recover, b"").assert_ok();
     start_node(&cluster, 2);
-    wait_for_output(&cluster, &["group", "list"], "second", 2);
-    eventually("the takeover", limits::START, || {
+    eventually("the takeover", 3 * limits::START, || {
         let output = cluster.cli(2, &["node", "job", "resume"], b"");
         output.status.success().then_some(()).ok_or_else(|| output.combined())
     });

@@ -7,6 +7,7 @@ pub mod failures;
 mod handover;
 mod partners;
 mod quirks;
+mod refusals;
 mod schedule;
 mod smb;
 mod steps;

@@ -13,7 +13,7 @@ use crate::support::process::{self, Process};
 use crate::support::{Cluster, concurrent_guard, eventually};
 
 /// The options that a server's responses do not reveal.
-const UNDETECTABLE: [&str; 2] = ["ascii", "max_connections"];
+const UNDETECTABLE: [&str; 3] = ["ascii", "max_connections", "name_charset"];
 
 #[derive(Deserialize)]
 struct Quirk {
@@ -21,19 +21,19 @@ struct Quirk {
     r#type: String,
     port: u16,
     host_key: Option<String>,
+    certificate: Option<String>,
     options: Map<String, Value>,
 }
 
 /// Creates the storage of `quirk`, and checks that its test names the options that it needs and passes with them.
-fn create_storage(cluster: &Cluster, quirk: &Quirk) {
+fn create_storage(cluster: &Cluster, quirk: &Quirk) -> String {
     let mut spec = json!({"type": quirk.r#type, "host": "127.0.0.1", "port": quirk.port, "username": "partner", "password": "secret"});
-    merge(
-        &mut spec,
-        quirk
-            .host_key
-            .as_ref()
-            .map_or(json!({"security": "none"}), |key| json!({"host_keys": [key]})),
-    );
+    let trust = match (&quirk.host_key, &quirk.certificate) {
+        (Some(key), _) => json!({"host_keys": [key]}),
+        (_, Some(pin)) => json!({"security": "implicit", "tls": {"pinned_certificates": [pin]}}),
+        _ => json!({"security": "none"}),
+    };
+    merge(&mut spec, trust);
     let test = |spec: &Value| {
         cluster
             .api(0)
@@ -54,7 +54,17 @@ fn create_storage(cluster: &Cluster, quirk: &Quirk) {
         );
     }
     merge(&mut spec, quirk.options.clone().into());
-    test(&spec).assert_ok();
+    test(&spec).assert_ok().stdout
+}
+
+fn start_servers(cluster: &Cluster) -> (Process, Vec<Quirk>) {
+    let mut command = process::command(python_path());
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/quirks/serve.py");
+    command.arg("-B").arg(script).arg(cluster.path("servers"));
+
+    let (servers, output) = Process::start_with_pipe("quirks", command, &cluster.path("servers.log"));
+    let line = BufReader::new(output).lines().next().unwrap().unwrap();
+    (servers, serde_json::from_str(&line).unwrap())
 }
 
 #[test]
@@ -62,21 +72,38 @@ fn create_storage(cluster: &Cluster, quirk: &Quirk) {
 fn odd_servers_work_as_source_and_as_destination() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let mut command = process::command(python_path());
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/quirks/serve.py");
-    command.arg("-B").arg(script).arg(cluster.path("servers"));
-    let (_servers, output) = Process::start_with_pipe("quirks", command, &cluster.path("servers.log"));
-    let quirks: Vec<Quirk> = serde_json::from_str(&BufReader::new(output).lines().next().unwrap().unwrap()).unwrap();
+    let (_servers, quirks) = start_servers(&cluster);
     assert!(quirks.len() >= 30);
+    check_transfers(&cluster, &quirks);
+}
+
+#[test]
+#[ignore = "full: slow client test"]
+fn nodes_take_turns_at_a_server_that_allows_one_session() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(3);
+    let (_servers, mut quirks) = start_servers(&cluster);
+    quirks.retain(|quirk| quirk.name.ends_with("one-session"));
+
+    for quirk in &quirks {
+        let report = create_storage(&cluster, quirk);
+        assert!(report.contains("allows only one session"), "{report}");
+    }
+    check_transfers(&cluster, &quirks);
+    assert_eq!(super::search(&cluster, "--type storage-unhealthy"), [] as [Value; 0]);
+}
+
+/// Pulls from each server, pushes to it, and then replaces a file there.
+fn check_transfers(cluster: &Cluster, quirks: &[Quirk]) {
     let large = "0123456789\n".repeat(10_000);
     let files = [
         ("a.csv", "a,b\n1,2\n"),
         ("empty", ""),
         ("large", &large),
-        ("with space.txt", "text\n"),
+        ("with space ä.txt", "text\n"),
     ];
 
-    for quirk in &quirks {
+    for quirk in quirks {
         let name = &quirk.name;
         let server = cluster.path(&format!("servers/{}", quirk.name));
         fs::create_dir(server.join("in")).unwrap();
@@ -86,7 +113,7 @@ fn odd_servers_work_as_source_and_as_destination() {
                 .iter()
                 .for_each(|(file, content)| fs::write(folder.join(file), content).unwrap());
         }
-        create_storage(&cluster, quirk);
+        create_storage(cluster, quirk);
         let own = |folder: &str| json!({"storage": "files", "path": format!("/{name}/{folder}")});
         let remote = |path: &str| json!({"storage": name, "path": path});
         for (direction, mut source, destination) in [
@@ -101,7 +128,7 @@ fn odd_servers_work_as_source_and_as_destination() {
                 .assert_ok();
         }
     }
-    for Quirk { name, .. } in &quirks {
+    for Quirk { name, .. } in quirks {
         let own = cluster.path(&format!("files/{name}"));
         let server = cluster.path(&format!("servers/{name}"));
         for (direction, source, destination) in [
@@ -128,8 +155,28 @@ fn odd_servers_work_as_source_and_as_destination() {
             assert_eq!(plan.unwrap().assert_ok().json()["note"], Value::Null, "{transfer}");
         }
     }
+
+    for Quirk { name, .. } in quirks {
+        let replace = [
+            "transfer",
+            "set",
+            &format!("{name}-push"),
+            "--overwrite",
+            "replace",
+            "--wait",
+        ];
+        cluster.cli(0, &replace, b"").assert_ok();
+        fs::write(cluster.path("next"), "second day\n").unwrap();
+        fs::rename(cluster.path("next"), cluster.path(&format!("files/{name}/push/a.csv"))).unwrap();
+    }
+    for Quirk { name, .. } in quirks {
+        let destination = cluster.path(&format!("servers/{name}/in/new"));
+        await_file(&destination.join("a.csv"), b"second day\n");
+        await_names(&destination, &files.map(|(file, _)| file));
+    }
+
     assert_eq!(
-        super::search(&cluster, "--type transfer-retrying --type transfer-blocked"),
+        super::search(cluster, "--type transfer-retrying --type transfer-blocked"),
         [] as [Value; 0]
     );
     cluster.assert_no_panics();

@@ -5,9 +5,10 @@ use argosy_util::error::explained;
 use aws_lc_rs::encoding::AsDer;
 use russh::keys::ssh_key::LineEnding;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
-use russh::keys::{Algorithm, EcdsaCurve, PrivateKey};
+use russh::keys::{Algorithm, EcdsaCurve, PrivateKey, decode_secret_key};
 use zeroize::Zeroizing;
 
+use crate::key_protection::Protection;
 use crate::keys;
 
 /// Maximum size of a private key in PEM format, in bytes.
@@ -39,8 +40,14 @@ pub enum HostKeyImportError {
     #[error("has {0} bytes, over the limit of {max}", max = MAX_PRIVATE_KEY_BYTES)]
     TooLarge(usize),
     #[error("is protected by a passphrase")]
-    #[hint("remove it first with `ssh-keygen -p`")]
+    #[hint("give the passphrase too, or remove it with `ssh-keygen -p`")]
     Encrypted,
+    #[error("cannot be decrypted: the passphrase is wrong, or the cipher is not supported")]
+    #[hint("check the passphrase, or remove it with `ssh-keygen -p`")]
+    Undecryptable,
+    #[error("needs too much time or memory to derive its key from the passphrase")]
+    #[hint("remove the passphrase with `ssh-keygen -p`")]
+    TooCostly,
     #[error("is not a private key in PEM format (OpenSSH, PKCS#8 or PKCS#1)")]
     NotPem,
     #[error("has the key type {0}, which is not supported")]
@@ -128,16 +135,24 @@ fn generate_rsa() -> Result<PrivateKey, GenerateKeyError> {
     russh::keys::pkcs8::decode_pkcs8(der.as_ref(), None).map_err(GenerateKeyError::DecodeRsa)
 }
 
-/// Imports an unencrypted private key in PEM format (OpenSSH, PKCS#8 or PKCS#1). The error never contains key material.
-pub fn import_host_key(pem: &str) -> Result<KeyPair, HostKeyImportError> {
+/// Imports a private key in PEM format (OpenSSH, PKCS#8 or PKCS#1) or from PuTTY. The error never contains key material.
+///
+/// Decrypting can take seconds, so do not call this with a passphrase on an async runtime thread.
+pub fn import_host_key(pem: &str, passphrase: Option<&str>) -> Result<KeyPair, HostKeyImportError> {
     if pem.len() > MAX_PRIVATE_KEY_BYTES {
         return Err(HostKeyImportError::TooLarge(pem.len()));
     }
-    let key = russh::keys::decode_secret_key(pem, None).map_err(|error| match error {
-        russh::keys::Error::KeyIsEncrypted => HostKeyImportError::Encrypted,
-        _ => HostKeyImportError::NotPem,
-    })?;
-    key_pair(&key)
+
+    let passphrase = passphrase.filter(|passphrase| !passphrase.is_empty());
+    let key = match (Protection::of(pem), passphrase) {
+        (Protection::None, _) => decode_secret_key(pem, None).map_err(|_| HostKeyImportError::NotPem),
+        (_, None) => Err(HostKeyImportError::Encrypted),
+        (Protection::TooCostly, _) => Err(HostKeyImportError::TooCostly),
+        (Protection::Passphrase, _) => {
+            decode_secret_key(pem, passphrase).map_err(|_| HostKeyImportError::Undecryptable)
+        }
+    };
+    key_pair(&key?)
 }
 
 fn key_pair(key: &PrivateKey) -> Result<KeyPair, HostKeyImportError> {
@@ -176,7 +191,7 @@ mod tests {
         ] {
             let pair = generate_host_key(algorithm).unwrap();
             assert!(pair.public.starts_with(name), "{}", pair.public);
-            let imported = import_host_key(&pair.private).unwrap();
+            let imported = import_host_key(&pair.private, None).unwrap();
             assert_eq!(imported.public, pair.public);
             assert!(keys::line_fingerprint(&pair.public).starts_with("SHA256:"));
         }

@@ -4,6 +4,7 @@
 pub mod certificates;
 pub mod gateway;
 pub mod host_key;
+mod key_protection;
 pub mod keys;
 pub mod passphrase;
 pub mod qr;

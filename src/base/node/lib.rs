@@ -13,6 +13,7 @@ pub mod logins;
 pub mod peers;
 mod proposal;
 pub mod reseal;
+pub mod sessions;
 pub mod supervisor;
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;

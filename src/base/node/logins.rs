@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 
 use crate::NodeHandle;
 use crate::peers::{PeerRoute, PeerRouter};
+use crate::sessions::Sessions;
 
 /// Returns the number of the turn that was granted, if any.
 const ROUTE: PeerRoute<Request, Option<u64>> = PeerRoute::new("login-turn");
@@ -59,6 +60,8 @@ enum Request {
 /// The logins of a node to the servers of partners. Clones share them.
 #[derive(Clone)]
 pub struct Logins {
+    /// The sessions that these logins have opened.
+    pub sessions: Sessions,
     node: NodeHandle,
     state: Arc<Mutex<State>>,
 }
@@ -103,6 +106,7 @@ impl Logins {
     /// Creates the logins of `node`.
     pub fn new(node: NodeHandle) -> Self {
         Self {
+            sessions: Sessions::new(node.clone()),
             node,
             state: Arc::default(),
         }
@@ -110,6 +114,7 @@ impl Logins {
 
     /// Grants turns to other members.
     pub fn add_route(&self, router: &mut PeerRouter) {
+        self.sessions.add_route(router);
         router.add(ROUTE, self, |logins, _, request| async move {
             let turn = logins.state.lock().answer(request);
             Ok(turn)

@@ -8,14 +8,14 @@ use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Unavailability;
 use argosy_net::dial::DialStep;
-use argosy_storage::names::split;
 use argosy_storage::{FileType, Restriction, StorageError};
 use argosy_util::connection;
-use argosy_util::crypto::random;
 use argosy_util::error::{Explain, Message, explained};
 use argosy_util::text::excerpt;
 use async_trait::async_trait;
 use bytes::Bytes;
+
+use crate::pool::Pool;
 
 /// Maximum number of characters that [`printable`] keeps.
 pub const MAX_SERVER_TEXT_CHARS: usize = 1024;
@@ -31,7 +31,7 @@ pub enum RemoteError {
     #[error("a file or folder with this name exists on the remote server")]
     Exists,
     /// The server denies the operation to the login.
-    #[error("the remote server denies access: {0}")]
+    #[error("the remote server has refused: {0}")]
     Denied(String),
     /// Another program has opened the file in a way that excludes the operation. Nothing was changed.
     #[error("another program has the file open")]
@@ -49,6 +49,17 @@ pub enum RemoteError {
     /// The server has replied with any other error.
     #[error("the remote server reported an error: {0}")]
     Failed(String),
+    /// The server has declined for now, such as for its limit on sessions. Nothing was changed.
+    #[error("{0}")]
+    #[hint(transparent)]
+    Deferred(Message),
+    /// The server has refused a login while the cluster has another session with that credential.
+    #[error("the remote server allows only one session, and the cluster is using it")]
+    #[hint("try again")]
+    SessionInUse,
+    /// The server has confirmed a listing or a file, and stated that it has left a part out.
+    #[error("the remote server has left a part out: {0}")]
+    Truncated(String),
     /// There is no connection, it broke, or it timed out. A change may or may not have been made.
     #[error("{0}")]
     #[hint(transparent)]
@@ -94,10 +105,35 @@ impl RemoteError {
         matches!(self, Self::LoginRefused(_) | Self::LoginPaused(_))
     }
 
-    /// Converts the error. A refusal gets the advice for the restriction that is `suspected` to be its cause.
+    /// Returns the error for a reply to a login, if its `words` say that there are too many sessions.
+    pub(crate) fn from_session_limit(words: &str) -> Option<Self> {
+        let text = words.to_lowercase();
+        let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+
+        let is_limit = mentions(&["too many", "maximum", "more than", "limit", "already", "only one"])
+            && mentions(&["session", "connect", "client", "users", "logged"])
+            && !mentions(&["fail", "attempt", "password", "locked"]);
+        is_limit.then(|| {
+            Self::Deferred(Message::hinted(
+                format!("the remote server allows no further session: {words}"),
+                "if another program uses the same login, ask for a second one",
+            ))
+        })
+    }
+
+    /// Converts the error for a client. A refusal gets the advice for the restriction that is `suspected` to be its cause.
     pub(crate) fn with_advice(self, suspected: Option<Restriction>) -> StorageError {
+        self.explain_to(Audience::Client, suspected)
+    }
+
+    /// Like [`with_advice`](Self::with_advice), for any reader.
+    pub(crate) fn explain_to(self, audience: Audience, suspected: Option<Restriction>) -> StorageError {
         let is_refusal = self.is_refusal();
-        let mut error = StorageError::from(self);
+        let mut error = match (&self, audience) {
+            (Self::Denied(_), Audience::Operator) => StorageError::StorageDenied(self.explain()),
+            (Self::Deferred(_), Audience::Operator) => StorageError::Busy(self.explain()),
+            _ => StorageError::from(self),
+        };
         if is_refusal
             && let StorageError::Io(message) | StorageError::StorageDenied(message) | StorageError::Unsupported(message) =
                 &mut error
@@ -106,6 +142,15 @@ impl RemoteError {
         }
         error
     }
+}
+
+/// Who reads an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// An account that has the storage mounted. It does not get the server's words, which may have its paths.
+    Client,
+    /// The operator of a transfer.
+    Operator,
 }
 
 impl From<std::io::Error> for RemoteError {
@@ -122,13 +167,14 @@ impl From<RemoteError> for StorageError {
         match error {
             RemoteError::NotFound => Self::NotFound,
             RemoteError::Exists => Self::Exists,
-            // Clients see this message, and the server's text may have its paths.
             RemoteError::Denied(_) => Self::StorageDenied("the remote server denies access".into()),
             RemoteError::InUse => Self::InUse,
             RemoteError::Full => Self::Full,
             RemoteError::Unsupported(feature) => Self::unsupported(feature),
             RemoteError::InvalidName(message) => Self::InvalidName(message),
-            RemoteError::Busy(_) => Self::Busy(error.explain()),
+            RemoteError::Busy(_) | RemoteError::SessionInUse => Self::Busy(error.explain()),
+            RemoteError::Deferred(_) => Self::Busy(Message::hinted("the remote server is busy", "try again")),
+            RemoteError::Truncated(_) => Self::Limit(error.explain()),
             _ => Self::Io(error.explain()),
         }
     }
@@ -141,7 +187,9 @@ impl From<RemoteError> for Unavailability {
             RemoteError::LoginPaused(pause) => pause,
             RemoteError::LoginRefused(detail) => Self::new(Cause::LoginRefused, detail),
             RemoteError::Untrusted(detail) => Self::new(Cause::Untrusted, detail),
-            RemoteError::Unreachable(_) | RemoteError::LoginFailed(_) => Self::new(Cause::Unreachable, error),
+            RemoteError::Unreachable(_) | RemoteError::LoginFailed(_) | RemoteError::Deferred(_) => {
+                Self::new(Cause::Unreachable, error)
+            }
             RemoteError::Full => Self::new(Cause::Full, error),
             _ => Self::new(Cause::Blocked, error),
         }
@@ -152,16 +200,6 @@ impl From<RemoteError> for Unavailability {
 pub fn printable(text: &[u8]) -> String {
     let start = &text[..text.len().min(4 * MAX_SERVER_TEXT_CHARS)];
     excerpt(&String::from_utf8_lossy(start), MAX_SERVER_TEXT_CHARS)
-}
-
-/// Returns a new name next to `path`, for the file there while it is replaced in steps.
-///
-/// After a failure it can hold the only copy, so it is listed and never cleaned up, unlike the name of an unfinished upload.
-pub(crate) fn replaced_path(path: &[u8]) -> Result<Vec<u8>, RemoteError> {
-    let random = random::<8>().map_err(|_| RemoteError::Failed("no random name could be generated".to_owned()))?;
-    let folder = &path[..path.len() - split(path).1.len()];
-
-    Ok([folder, b".argosy-replaced-", hex::encode(random).as_bytes()].concat())
 }
 
 /// What a server reports about a file or folder.
@@ -238,6 +276,9 @@ pub trait Connector: Send + Sync {
     /// Connects, verifies the server and logs in. Every wait is bounded.
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError>;
 
+    /// Tells the connector which pool has its connections.
+    fn attach(&self, _pool: std::sync::Weak<Pool>) {}
+
     /// Returns whether idle connections may be used again.
     fn allows_reuse(&self) -> bool {
         true
@@ -267,6 +308,11 @@ pub trait Client: Send + Sync {
         false
     }
 
+    /// Returns whether the server has been found to refuse a leading dot, so that our own files have another name there.
+    fn refuses_dot_names(&self) -> bool {
+        false
+    }
+
     /// Makes one cheap round trip, to find out whether an idle connection still works.
     async fn ping(&self) -> Result<(), RemoteError>;
 
@@ -282,7 +328,8 @@ pub trait Client: Send + Sync {
     /// Starts to write a file.
     async fn write(&self, path: &[u8], mode: WriteMode) -> Result<Box<dyn Writer>, RemoteError>;
 
-    /// Renames a file or folder. Without `replace`, fails with [`RemoteError::Exists`] if `to` exists.
+    /// Renames a file or folder. Fails with [`RemoteError::Exists`] if `to` exists, unless `replace` is set and the server
+    /// can replace it in one step.
     async fn rename(&self, from: &[u8], to: &[u8], replace: bool) -> Result<(), RemoteError>;
 
     /// Removes a file, and never a folder.
@@ -320,4 +367,27 @@ pub trait Writer: Send {
 
     /// Closes the file. Succeeds only if the server has confirmed all data.
     async fn finish(self: Box<Self>) -> Result<(), RemoteError>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_on_sessions_is_told_from_a_refused_credential() {
+        for (words, is_limit) in [
+            ("421 I can't accept more than 1 connections as the same user", true),
+            (
+                "530 Sorry, the maximum number of clients (1) for this user are already connected.",
+                true,
+            ),
+            ("421 There are too many connections from your internet address.", true),
+            ("530 User is already logged in", true),
+            ("530 Login incorrect.", false),
+            ("421 Too many failed login attempts, closing connection", false),
+            ("Too many authentication failures", false),
+        ] {
+            assert_eq!(RemoteError::from_session_limit(words).is_some(), is_limit, "{words}");
+        }
+    }
 }

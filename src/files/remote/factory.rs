@@ -1,6 +1,7 @@
 //! Turns the settings of a storage into a connector and a backend.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use argosy_model::catalog::{self, ClientTls, Kind, Object, RemoteSettings, Secret, Storage, StorageBackend};
 use argosy_net::dial::{AddressPolicy, Dialer, Proxy};
@@ -16,7 +17,9 @@ use tokio::sync::OnceCell;
 use zeroize::Zeroizing;
 
 use crate::backend::RemoteBackend;
+use crate::charset::CharsetClient;
 use crate::client::{Client, Connector, Observer, RemoteError};
+use crate::dot_names::DotNameClient;
 use crate::ftp::{FtpConnector, FtpSecurity};
 use crate::http::{Dialect, HttpConnector, HttpLogin};
 use crate::limited::LimitedConnector;
@@ -81,6 +84,7 @@ pub fn connector(storage: Arc<Object<Storage>>, unseal: Unseal, gateways: Vec<Ar
         unseal,
         gateways,
         built: OnceCell::new(),
+        refuses_dots: Arc::default(),
     })
 }
 
@@ -90,16 +94,24 @@ struct LazyConnector {
     unseal: Unseal,
     gateways: Vec<Arc<dyn Gateway>>,
     built: OnceCell<Box<dyn Connector>>,
+    refuses_dots: Arc<AtomicBool>,
 }
 
 #[async_trait]
 impl Connector for LazyConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
-        self.built
-            .get_or_try_init(|| self.build())
-            .await?
-            .connect(observer)
-            .await
+        let connector = self.built.get_or_try_init(|| self.build()).await?;
+        let mut inner = connector.connect(observer).await?;
+
+        if let Some(charset) = self.storage.spec.name_charset() {
+            inner = Box::new(CharsetClient { inner, charset });
+        }
+        // An HTTP server refuses a name only after the content, which cannot be sent twice.
+        if !self.storage.spec.is_http() {
+            let refuses_dots = self.refuses_dots.clone();
+            inner = Box::new(DotNameClient { inner, refuses_dots });
+        }
+        Ok(inner)
     }
 
     async fn verify(&self, observer: &Observer) -> Result<(), RemoteError> {
@@ -139,6 +151,8 @@ impl LazyConnector {
                 },
                 account: self.unseal(&ftp.acct).await?,
                 ascii: ftp.ascii,
+                has_utf8_names: spec.name_charset().is_none(),
+                allow_missing_close_notify: ftp.allow_missing_close_notify,
             }),
             StorageBackend::Webdav(http) | StorageBackend::Http(http) => {
                 let is_webdav = matches!(spec.backend, StorageBackend::Webdav(_));

@@ -4,10 +4,12 @@
 //! serves all protocols, and takes its connections from a [`pool::Pool`]. Nothing that a server sends is trusted.
 
 pub mod backend;
+mod charset;
 pub mod client;
 #[cfg(test)]
 mod conformance;
 pub mod connect;
+mod dot_names;
 pub mod factory;
 pub mod ftp;
 pub mod http;

@@ -1,15 +1,17 @@
-//! Subjects the logins of a storage to the cluster's limit on refused credentials.
+//! Subjects the logins of a storage to the cluster's limit on refused credentials, and to the server's limit on sessions.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use argosy_model::catalog::tables::refused_logins::Certainty;
 use argosy_model::catalog::{Kind, Object, Secret, Storage, StorageBackend};
 use argosy_node::logins::{CredentialId, Initiator, Logins};
+use argosy_node::sessions::OpenSessions;
 use argosy_storage::object::Unseal;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
 use crate::client::{Client, Connector, Observer, RemoteError};
+use crate::pool::{CLOSE_DELAY, Pool};
 
 /// A connector that logs in only when [`Logins`] allows it, and reports the result there.
 pub struct LimitedConnector {
@@ -20,6 +22,7 @@ pub struct LimitedConnector {
     initiator: Initiator,
     /// The credential of the latest login.
     credential: Mutex<Option<CredentialId>>,
+    pool: OnceLock<Weak<Pool>>,
 }
 
 impl LimitedConnector {
@@ -38,7 +41,48 @@ impl LimitedConnector {
             logins,
             initiator,
             credential: Mutex::default(),
+            pool: OnceLock::new(),
         }
+    }
+
+    /// Logs in. A refusal says nothing about the credential while the cluster has another session with it.
+    async fn connect_alone(
+        &self,
+        credential: &CredentialId,
+        observer: &Observer,
+    ) -> Result<Box<dyn Client>, RemoteError> {
+        let pool = self.pool.get().and_then(Weak::upgrade);
+        let Some(pool) = pool.filter(|_| !self.storage.spec.is_http()) else {
+            return self.inner.connect(observer).await;
+        };
+        let sessions = &self.logins.sessions;
+        sessions.register(credential.clone(), Arc::<Pool>::downgrade(&pool));
+
+        // No login is tried that is known to fail, because the server may count it.
+        if pool.has_one_session() {
+            match sessions.end(credential).await {
+                OpenSessions::InUse => return Err(RemoteError::SessionInUse),
+                OpenSessions::Closed => tokio::time::sleep(CLOSE_DELAY).await,
+                OpenSessions::None => {}
+            }
+        }
+
+        let error = match self.inner.connect(observer).await {
+            Err(error @ (RemoteError::LoginRefused(_) | RemoteError::LoginFailed(_) | RemoteError::Deferred(_))) => {
+                error
+            }
+            result => return result,
+        };
+        let has_own_session = sessions.end(credential).await != OpenSessions::None;
+        pool.set_one_session(has_own_session || matches!(error, RemoteError::Deferred(_)));
+        if !has_own_session {
+            return Err(error);
+        }
+
+        let storage = &self.storage.name;
+        tracing::info!(%storage, %error, "the remote server has refused a second session, so the cluster uses one at a time");
+        tokio::time::sleep(CLOSE_DELAY).await;
+        Err(RemoteError::SessionInUse)
     }
 
     /// Returns the same ID for all storages of a tenant that log in to the same server in the same way.
@@ -90,10 +134,10 @@ impl Connector for LimitedConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         let credential = self.identify().await?;
         *self.credential.lock() = Some(credential.clone());
-        let login = self.logins.begin(credential, self.initiator).await;
+        let login = self.logins.begin(credential.clone(), self.initiator).await;
         let login = login.map_err(RemoteError::LoginPaused)?;
 
-        match self.inner.connect(observer).await {
+        match self.connect_alone(&credential, observer).await {
             Ok(client) => {
                 login.record_success().await;
                 Ok(client)
@@ -112,9 +156,12 @@ impl Connector for LimitedConnector {
         self.inner.verify(observer).await
     }
 
+    fn attach(&self, pool: Weak<Pool>) {
+        self.pool.get_or_init(|| pool);
+    }
+
     fn allows_reuse(&self) -> bool {
-        let backend = &self.storage.spec.backend;
-        if !matches!(backend, StorageBackend::Webdav(_) | StorageBackend::Http(_)) {
+        if !self.storage.spec.is_http() {
             return true;
         }
         // Every HTTP request presents the credential.

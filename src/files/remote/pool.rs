@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use argosy_node::sessions::{OpenSessions, SessionHolder};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -22,6 +23,12 @@ const PING_BEFORE_CHANGE_AFTER: Duration = Duration::from_millis(100);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failure to connect.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// How long only one connection is used after the server has refused a second.
+const ONE_SESSION_TIME: Duration = Duration::from_secs(24 * 3600);
+/// The time that a server gets to notice that a session has ended.
+pub(crate) const CLOSE_DELAY: Duration = Duration::from_millis(500);
+/// Interval at which a caller asks whether the only session has become free.
+const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Opens connections on demand, up to a limit, and reuses them.
 pub struct Pool {
@@ -42,14 +49,20 @@ pub struct Pool {
 struct State {
     /// The most recently used is last.
     idle: Vec<(Arc<dyn Client>, Instant)>,
-    /// The number of connections that are in use.
-    leased: usize,
+    /// All connections, whether idle or in use.
+    open: Vec<Weak<dyn Client>>,
     /// Whether a task is closing expired connections.
     is_expiring: bool,
     /// Whether the last attempt to connect succeeded.
     is_working: bool,
     /// The last failure to connect, which is returned until the given time.
     failure: Option<(RemoteError, Instant)>,
+    /// When the server was found to allow only one session.
+    one_session_since: Option<Instant>,
+    /// Whether another pool waits for the session, so that the connections in use are closed after that use.
+    must_yield: bool,
+    /// When a connection was last closed for another pool. The server may still count its session.
+    yielded_at: Option<Instant>,
 }
 
 impl Pool {
@@ -60,7 +73,7 @@ impl Pool {
         max_wait: Duration,
         observer: Observer,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        let pool = Arc::new(Self {
             connector,
             observer,
             max_connections,
@@ -69,7 +82,28 @@ impl Pool {
             first_login: tokio::sync::Mutex::default(),
             attempted: Notify::new(),
             state: Mutex::default(),
-        })
+        });
+        pool.connector.attach(Arc::downgrade(&pool));
+        pool
+    }
+
+    /// Returns whether the server is known to allow only one session.
+    pub fn has_one_session(&self) -> bool {
+        let since = self.state.lock().one_session_since;
+        since.is_some_and(|since| since.elapsed() < ONE_SESSION_TIME)
+    }
+
+    pub(crate) fn set_one_session(&self, has_one_session: bool) {
+        self.state.lock().one_session_since = has_one_session.then(Instant::now);
+    }
+
+    /// Returns the number of connections that can be in use at once.
+    pub fn capacity(&self) -> usize {
+        if self.has_one_session() {
+            1
+        } else {
+            self.max_connections
+        }
     }
 
     /// Returns a connection for exclusive use. Keep the lease as long as a listing, reader or writer of it, and drop
@@ -98,21 +132,35 @@ impl Pool {
     }
 
     async fn lease(self: &Arc<Self>, ping_after: Duration) -> Result<Lease, RemoteError> {
-        let permit = tokio::time::timeout(self.max_wait, self.permits.clone().acquire_owned()).await;
-        let Ok(Ok(permit)) = permit else {
-            return Err(RemoteError::Busy(self.max_connections));
+        let deadline = Instant::now() + self.max_wait;
+        loop {
+            match self.try_lease(ping_after, deadline).await {
+                Err(RemoteError::SessionInUse) if Instant::now() < deadline => {}
+                result => return result,
+            }
+            tokio::time::sleep(SESSION_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn try_lease(self: &Arc<Self>, ping_after: Duration, deadline: Instant) -> Result<Lease, RemoteError> {
+        let (permits, busy) = if self.has_one_session() {
+            (self.max_connections as u32, RemoteError::SessionInUse)
+        } else {
+            (1, RemoteError::Busy(self.max_connections))
         };
+        let permit = tokio::time::timeout_at(deadline, self.permits.clone().acquire_many_owned(permits)).await;
+        let Ok(Ok(permit)) = permit else {
+            return Err(busy);
+        };
+
         let reused = self.reuse(ping_after).await;
         let pool = self.clone();
         let is_reused = reused.is_some();
-        let lease = move |client| {
-            pool.state.lock().leased += 1;
-            Lease {
-                client,
-                pool,
-                is_reused,
-                _permit: permit,
-            }
+        let lease = move |client| Lease {
+            client,
+            pool,
+            is_reused,
+            _permit: permit,
         };
         if let Some(client) = reused {
             return Ok(lease(client));
@@ -176,10 +224,8 @@ impl Pool {
 
         let _turn = {
             let state = self.state.lock();
-            // Some servers refuse a login that exceeds their limit on connections. Only an attempt without other
-            // connections can tell that from a wrong credential, and few attempts are allowed.
             if let Some((error, until)) = &state.failure
-                && (Instant::now() < *until || error.is_refused_login() && state.leased > 0)
+                && Instant::now() < *until
             {
                 return Err(error.clone());
             }
@@ -187,6 +233,9 @@ impl Pool {
         };
 
         let result = self.connector.connect(&self.observer).await;
+        if matches!(result, Err(RemoteError::SessionInUse)) {
+            return Err(RemoteError::SessionInUse);
+        }
 
         let mut state = self.state.lock();
         state.is_working = result.is_ok();
@@ -194,7 +243,29 @@ impl Pool {
         state.failure = failure.map(|error| (error, Instant::now() + RECONNECT_DELAY));
         self.attempted.notify_waiters();
 
-        result.map(Arc::from)
+        let client = Arc::from(result?);
+        state.open.retain(|other| other.strong_count() > 0);
+        state.must_yield &= !state.open.is_empty();
+        state.open.push(Arc::downgrade(&client));
+        Ok(client)
+    }
+}
+
+impl SessionHolder for Pool {
+    fn end_sessions(&self) -> OpenSessions {
+        let mut state = self.state.lock();
+        if !std::mem::take(&mut state.idle).is_empty() {
+            state.yielded_at = Some(Instant::now());
+        }
+        state.must_yield = state.open.iter().any(|client| client.strong_count() > 0);
+
+        if state.must_yield {
+            OpenSessions::InUse
+        } else if state.yielded_at.is_some_and(|at| at.elapsed() < CLOSE_DELAY) {
+            OpenSessions::Closed
+        } else {
+            OpenSessions::None
+        }
     }
 }
 
@@ -233,12 +304,14 @@ impl Deref for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.pool.state.lock().leased -= 1;
         self.pool.check_refusal(&*self.client);
-        if self.client.is_usable()
+
+        let mut state = self.pool.state.lock();
+        if state.must_yield {
+            state.yielded_at = Some(Instant::now());
+        } else if self.client.is_usable()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let mut state = self.pool.state.lock();
             state.idle.push((self.client.clone(), Instant::now()));
             if !std::mem::replace(&mut state.is_expiring, true) {
                 drop(state);
@@ -425,15 +498,21 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn refused_login_is_not_repeated_while_other_connections_are_in_use() {
-        let (server, pool) = pool(4, Duration::from_secs(60));
-        let _first = pool.get().await.unwrap();
-        server.refuses.store(true, SeqCst);
+    async fn pool_that_gives_way_closes_each_connection_once_it_is_idle() {
+        let (server, pool) = pool(4, Duration::from_millis(10));
+        let open = || Arc::strong_count(&server.connections) - 1;
+        assert_eq!(pool.end_sessions(), OpenSessions::None);
 
-        for _ in 0..2 {
-            assert!(pool.get().await.is_err());
-            let_pass(&pool, RECONNECT_DELAY);
-        }
-        assert_eq!(server.logins.load(SeqCst), 2);
+        let first = pool.get().await.unwrap();
+        drop(pool.get().await.unwrap());
+        assert_eq!((pool.end_sessions(), open()), (OpenSessions::InUse, 1));
+        drop(first);
+        assert_eq!(open(), 0);
+
+        pool.set_one_session(true);
+        let only = pool.get().await.unwrap();
+        assert_eq!(pool.get().await.err(), Some(RemoteError::SessionInUse));
+        drop(only);
+        assert_eq!((pool.end_sessions(), open()), (OpenSessions::Closed, 0));
     }
 }

@@ -80,6 +80,7 @@ impl Probe {
         };
         let client = match self.pool.get().await {
             Err(RemoteError::Busy(_)) if self.pool.is_working() => return Ok(()),
+            Err(RemoteError::SessionInUse) => return Ok(()),
             client => client.map_err(unreachable)?,
         };
         let Some(root) = &self.root else {

@@ -70,7 +70,7 @@ impl Import {
 
     /// Adds the private key `pem`. `origin` names it in the report.
     pub fn add_host_key(&mut self, origin: &str, pem: &str) {
-        match argosy_crypto::host_key::import_host_key(pem) {
+        match argosy_crypto::host_key::import_host_key(pem, None) {
             Ok(key) if self.host_keys.iter().any(|known| known.public == key.public) => {}
             Ok(key) => self.host_keys.push(key),
             Err(error) => self.report(Effect::Skipped, origin, "host key", format!("the key {error}")),

@@ -113,8 +113,12 @@ fn no_target() -> SendError {
 
 impl Outgoing<'_> {
     fn key(&self) -> MessageKey {
-        (self.partner.clone(), format!("out-{}", self.id))
+        outbound_key(self.partner, self.id)
     }
+}
+
+fn outbound_key(partner: &Name, id: &str) -> MessageKey {
+    (partner.clone(), format!("out-{id}"))
 }
 
 /// Returns the ID of a message without its angle brackets. It leads back to the key.
@@ -525,6 +529,12 @@ impl As2 {
                 _ => return Ok(()),
             }
         }
+    }
+
+    /// Returns whether `partner` has confirmed the delivery with this [ID](Outgoing::id).
+    pub fn is_delivered(&self, partner: &Name, id: &str) -> bool {
+        let message = self.outbound(&outbound_key(partner, id));
+        message.is_some_and(|(_, message)| message.verdict == Some(As2Verdict::Delivered))
     }
 
     /// Returns why a message is in doubt, or `None` if its receipt has arrived after all.

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use argosy_admin::routes::monitoring::diagnostics::StorageTester;
-use argosy_api::diagnostics::{StorageTest, StorageTestOptions};
+use argosy_api::diagnostics::{SourceTest, StorageTest, StorageTestOptions};
 use argosy_model::catalog::{Object, RemoteSettings, Storage, StorageBackend};
 use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
 use argosy_net::dial::DialStep;
 use argosy_node::logins::{Initiator, Logins};
 use argosy_remote::client::{Client, Connector, Observer, RemoteError, Step, WriteMode};
+use argosy_remote::connect::unobserved;
 use argosy_remote::limited::LimitedConnector;
+use argosy_remote::pool::Pool;
 use argosy_storage::object::Unseal;
-use argosy_storage::{FileType, Restriction};
+use argosy_storage::{Behaviour, FileType, Restriction};
 use argosy_util::error::{Explain, Message, explained};
 use argosy_vfs::{ProbeError, Vfs, VfsError};
 use bytes::Bytes;
@@ -65,7 +67,8 @@ pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>, lo
                         let connector = argosy_remote::factory::connector(storage.clone(), unseal.clone(), gateways);
                         let connector =
                             LimitedConnector::new(connector, storage.clone(), unseal, logins, Initiator::Test);
-                        test.remote(&connector, &storage.spec, settings, &request).await
+                        test.remote(Arc::new(connector), &storage.spec, settings, &request)
+                            .await
                     }
                     None => test.own(&vfs, &storage, request.write).await,
                 }
@@ -151,6 +154,7 @@ impl Test {
             probe.remove_marker(marker).await?;
             found?.then_some(()).ok_or(TestError::Mismatch)?;
             self.step("found and removed it");
+            self.report_behaviours(probe.test_behaviours().await?)?;
         }
 
         if let Some(coordination) = probe.object_store().and_then(|store| store.coordination) {
@@ -158,6 +162,23 @@ impl Test {
         }
 
         Ok(())
+    }
+
+    /// Adds a step for each behaviour, and fails with the first that the storage lacks.
+    fn report_behaviours(&self, behaviours: Vec<Behaviour>) -> Result<(), TestError> {
+        let mut first_failure = None;
+        for Behaviour { description, failure } in behaviours {
+            let Some(failure) = failure else {
+                self.step(format!("the store {description}"));
+                continue;
+            };
+            self.step(format!("FAILED: the store {description}: {}", failure.detail));
+            first_failure.get_or_insert(Message::caused(
+                format!("it is not confirmed that the store {description}"),
+                &failure,
+            ));
+        }
+        first_failure.map_or(Ok(()), |failure| Err(TestError::Quirk(failure)))
     }
 
     fn listed(&self, entries: usize) {
@@ -171,7 +192,7 @@ impl Test {
     /// login hides its present state.
     async fn remote(
         &self,
-        connector: &dyn Connector,
+        connector: Arc<dyn Connector>,
         storage: &Storage,
         settings: &RemoteSettings,
         request: &StorageTestOptions,
@@ -181,7 +202,8 @@ impl Test {
         if request.verify_only {
             return connector.verify(&observer).await.map_err(TestError::Connect);
         }
-        let client = connector.connect(&observer).await.map_err(TestError::Connect)?;
+        let pool = Pool::new(connector.clone(), 1, settings.timeout.0, observer);
+        let client = pool.get().await.map_err(TestError::Connect)?;
 
         let root = if settings.root.is_empty() { "." } else { &settings.root };
         if matches!(storage.backend, StorageBackend::Http(_)) {
@@ -207,56 +229,100 @@ impl Test {
             );
         }
 
-        if !request.write {
+        if !request.write && request.source.is_none() {
             return Ok(());
         }
 
         // An unfinished listing can make a connection unusable.
-        let client = if client.is_usable() {
-            client
-        } else {
-            connector.connect(&observer).await.map_err(TestError::Connect)?
-        };
+        drop(client);
+        let client = pool.get().await.map_err(TestError::Connect)?;
 
-        let name = format!(".argosy-test-{:08x}.tmp", argosy_storage::names::random_bits()?);
-        let name = if request.folder.is_root() {
-            name
-        } else {
-            format!("{}/{name}", request.folder.to_string().trim_start_matches('/'))
+        let folder = request.folder.to_string();
+        let folder = match (settings.root.trim_end_matches('/'), folder.trim_matches('/')) {
+            (_, "") if settings.root.is_empty() => String::new(),
+            (root, "") => format!("{root}/"),
+            (_, folder) if settings.root.is_empty() => format!("{folder}/"),
+            (root, folder) => format!("{root}/{folder}/"),
         };
-        let mut has_dot_names = true;
-        let mut path = match settings.root.as_str() {
-            "" => name,
-            root => format!("{}/{name}", root.trim_end_matches('/')),
-        };
+        let path = format!("{folder}.argosy-test-{:08x}.tmp", argosy_storage::names::random_bits()?);
 
-        let writer = client.write(path.as_bytes(), WriteMode::Replace).await;
-        let writer = match writer {
-            Err(error @ (RemoteError::Failed(_) | RemoteError::Denied(_))) => {
-                path = path.replace(".argosy-test", "argosy-test");
-                let writer = client
-                    .write(path.as_bytes(), WriteMode::Replace)
-                    .await
-                    .map_err(|_| error);
-                has_dot_names = false;
-                writer
+        match request.source {
+            Some(source) => self.source(&*client, source, &folder, &path).await?,
+            None => self.destination(&*client, storage, settings, path).await?,
+        }
+
+        // A second login shows a limit on sessions.
+        if request.write && !storage.is_http() && !pool.has_one_session() {
+            drop(connector.connect(&unobserved()).await);
+        }
+        if pool.has_one_session() {
+            self.step("the server allows only one session, so the nodes take turns with one connection");
+        }
+        Ok(())
+    }
+
+    /// Checks that a transfer can find all files in `folder`, and remove them if it has to. `path` is a free name there.
+    async fn source(&self, client: &dyn Client, source: SourceTest, folder: &str, path: &str) -> Result<(), TestError> {
+        let list = async {
+            let folder = match folder {
+                "" => ".",
+                "/" => folder,
+                _ => folder.trim_end_matches('/'),
+            };
+            let mut listing = client.list(folder.as_bytes()).await?;
+            while !listing.next().await?.is_empty() {}
+            Ok(())
+        };
+        list.await.map_err(|error| match error {
+            RemoteError::Truncated(_) => TestError::Quirk(Message::hinted(
+                format!("the folder has too many entries, so some files cannot be found ({error})"),
+                "have old files removed, or let the transfer delete or archive them",
+            )),
+            error => TestError::Remote("list the folder", error),
+        })?;
+        self.step("listed all of the folder");
+
+        if source == SourceTest::Listing {
+            return Ok(());
+        }
+
+        let created = async { client.write(path.as_bytes(), WriteMode::Replace).await?.finish().await };
+        let is_created = created.await.is_ok();
+        match client.remove(path.as_bytes()).await {
+            Ok(()) => self.step("created and deleted a test file"),
+            Err(error) if is_created => {
+                self.step(format!("{path} may remain on the server"));
+                return Err(refused_to("delete a file", Restriction::NoDelete)(error));
             }
-            writer => writer,
-        };
+            // A server that allows deleting would have said that there is no such file.
+            Err(error @ RemoteError::Denied(_)) => {
+                return Err(refused_to("delete a file", Restriction::NoDelete)(error));
+            }
+            Err(_) => self.step("deleting was not tested, because the server refuses a test file"),
+        }
+        Ok(())
+    }
+
+    /// Writes a file at `path`, tries what a transfer does with one, and removes it.
+    async fn destination(
+        &self,
+        client: &dyn Client,
+        storage: &Storage,
+        settings: &RemoteSettings,
+        mut path: String,
+    ) -> Result<(), TestError> {
+        let writer = client.write(path.as_bytes(), WriteMode::Replace).await;
         let mut writer = writer.map_err(failed_to("create a file"))?;
 
         let used = async {
             let written = writer.write(Bytes::from_static(CONTENT)).await;
             written.and(writer.finish().await).map_err(failed_to("write a file"))?;
             self.step(format!("wrote {path}"));
-            if !has_dot_names && settings.rename {
-                return Err(TestError::Quirk(Message::hinted(
-                    "the server refuses names that start with a dot",
-                    Restriction::TemporaryNames.hint(),
-                )));
+            if client.refuses_dot_names() {
+                self.step("the server refuses a leading dot, so temporary names begin with `_argosy-`");
             }
-            self.use_file(&*client, storage, settings, &mut path).await?;
-            self.read_file(&*client, settings, &path).await
+            self.use_file(client, storage, settings, &mut path).await?;
+            self.read_file(client, settings, &path).await
         };
         let used = used.await;
 

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import posixpath
+import threading
 import time
 
 LOGIN = ("partner", "secret")
@@ -20,6 +21,7 @@ class Connection:
 
     cwd = "/"
     listing_offset = 0
+    certificate = None
 
     def __init__(self, sock, root):
         self.sock, self.root = sock, root
@@ -43,3 +45,34 @@ class Connection:
 
     def modified(self, status):
         return int(status.st_mtime)
+
+
+class Charset:
+    """Sends and expects names in `charset`. The folder has them in UTF-8."""
+
+    charset = "cp1252"
+
+    def local(self, path):
+        return super().local(os.fsencode(path).decode(self.charset))
+
+    def entries(self, path):
+        folder = self.local(path)
+        return [(os.fsdecode(name.encode(self.charset)), (folder / name).stat()) for name in sorted(os.listdir(folder))]
+
+
+class OneSession:
+    """Lets `admit` succeed for one connection at a time."""
+
+    sessions, lock = {}, threading.Lock()
+
+    def admit(self):
+        with self.lock:
+            return self.sessions.setdefault(self.root, self) is self
+
+    def run(self):
+        try:
+            super().run()
+        finally:
+            with self.lock:
+                if self.sessions.get(self.root) is self:
+                    del self.sessions[self.root]

@@ -8,7 +8,8 @@ import threading
 import time
 from stat import S_ISDIR, filemode
 
-from connection import CLOCK, LOGIN, Connection, Refusal
+import tls
+from connection import CLOCK, LOGIN, Charset, Connection, OneSession, Refusal
 
 STAMP = "%Y%m%d%H%M%S"
 
@@ -389,3 +390,26 @@ class OneTransfer(Server):
             return super().execute(verb, argument)
         finally:
             self.lock.release()
+
+
+class Windows1252(Charset, Server):
+    pass
+
+
+class SingleLogin(OneSession, Server):
+    def do_pass(self, password):
+        return super().do_pass(password) if self.admit() else (530, "This user is already logged in")
+
+
+class NoCloseNotify(Server):
+    """Has implicit TLS. Python's `close` sends no close_notify."""
+
+    certificate = tls.FINGERPRINT
+    do_pbsz = do_prot = Server.do_noop
+
+    def run(self):
+        with tls.CONTEXT.wrap_socket(self.sock, server_side=True) as self.sock:
+            super().run()
+
+    def accept(self):
+        return tls.CONTEXT.wrap_socket(super().accept(), server_side=True)

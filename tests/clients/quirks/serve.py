@@ -56,7 +56,7 @@ QUIRKS = [
      "fineFTP on Windows cannot rename a file at once. (eclipse-ecal/fineftp-server#54)"),
     ("ftp-deletes-downloads", ftp.DeletesDownloads, {},
      "A mailbox server deletes a file once it has been downloaded."),
-    ("dot-names-refused", ftp.DotsRefused, {"rename": False},
+    ("dot-names-refused", ftp.DotsRefused, {},
      "Pure-FTPd can prohibit names that begin with a dot. (lavv17/lftp#625)"),
     ("dot-names-hidden", ftp.DotsHidden, {},
      "vsftpd hides dot names, here even with -a. (delfer/docker-alpine-ftp-server#47)"),
@@ -66,6 +66,16 @@ QUIRKS = [
      "An old server behind NAT has no FEAT or EPSV, and announces an address on which it does not listen."),
     ("one-transfer", ftp.OneTransfer, {"max_connections": 1},
      "A small appliance transfers one file at a time."),
+    ("ftp-one-session", ftp.SingleLogin, {},
+     "A server allows one session for each user, and says so."),
+    ("ftp-windows-1252", ftp.Windows1252, {"name_charset": "windows-1252"},
+     "An older server on Windows has names in its code page."),
+    ("no-close-notify", ftp.NoCloseNotify, {"allow_missing_close_notify": True},
+     "A server closes its data connections without ending TLS."),
+    ("sftp-one-session", sftp.SingleLogin, {},
+     "A server refuses a second session of a user like a wrong password."),
+    ("sftp-windows-1252", sftp.Windows1252, {"name_charset": "windows-1252"},
+     "An older server has names in its code page."),
     ("bitvise-global-requests", sftp.GlobalRequests, {},
      "Bitvise expects clients to answer global requests at any time. https://bitvise.com/specifications"),
     ("bitvise-strict-kex", sftp.StrictKex, {},
@@ -120,7 +130,8 @@ def start(name, server, options, _description):
     listener = socket.create_server(("127.0.0.1", 0))
     threading.Thread(target=accept, args=(server, listener, root), daemon=True).start()
     port, host_key = listener.getsockname()[1], sftp.HOST_KEY.fingerprint if server.type == "sftp" else None
-    return {"name": name, "type": server.type, "port": port, "host_key": host_key, "options": options}
+    trust = {"host_key": host_key, "certificate": server.certificate}
+    return {"name": name, "type": server.type, "port": port, "options": options} | trust
 
 
 if __name__ == "__main__":

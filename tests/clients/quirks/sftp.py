@@ -7,7 +7,7 @@ import time
 from stat import filemode
 
 import paramiko
-from connection import CLOCK, LOGIN, Connection, Refusal
+from connection import CLOCK, LOGIN, Charset, Connection, OneSession, Refusal
 
 HOST_KEY = paramiko.ECDSAKey.generate()
 REQUESTS = dict(enumerate("open close read write stat fstat setstat fsetstat opendir readdir remove mkdir".split(), 3))
@@ -276,3 +276,12 @@ class RenameChangesTime(Server):
         modified = max(time.time(), source.stat().st_mtime + 1)
         super().rename(source, target)
         os.utime(target, (modified, modified))
+
+
+class Windows1252(Charset, Server):
+    pass
+
+
+class SingleLogin(OneSession, Server):
+    def check_auth_password(self, username, password):
+        return super().check_auth_password(username, password) if self.admit() else paramiko.AUTH_FAILED

@@ -507,6 +507,13 @@ fn positive_receipt_is_never_followed_by_a_second_request() {
         .assert_ok();
     exchange.await_state("order", "delivered");
     assert_eq!(exchange.peer.requests("order").len(), 1);
+
+    exchange.put(json!({"send": {"verify_digest": true}}));
+    exchange.transfer.upload(0, &[("in/corrected", b"content")]);
+    exchange.await_state("corrected", "in-doubt");
+    assert_eq!(exchange.peer.call("correct_receipt", json!({})), 200);
+    exchange.await_state("corrected", "delivered");
+    assert_eq!(exchange.peer.requests("corrected").len(), 1);
 }
 
 #[test]

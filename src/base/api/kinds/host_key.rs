@@ -13,9 +13,11 @@ pub struct Input {
     /// The type of key to generate: `ed25519` (the default), `rsa-3072`, `ecdsa-nistp256`, `ecdsa-nistp384` or
     /// `ecdsa-nistp521`.
     pub algorithm: Option<String>,
-    /// A private key to import, in PEM format and without a passphrase.
+    /// A private key to import, in PEM format.
     #[schemars(extend("x-multiline" = true))]
     pub private_key: Option<Plaintext>,
+    /// The passphrase of `private_key`. It is not stored.
+    pub passphrase: Option<Plaintext>,
     /// A host certificate for the key. Omit it to keep the current one while the key pair is unchanged.
     #[schemars(extend("x-verbatim" = true, "x-flag" = false))]
     pub certificate: Update<String>,

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::Plaintext;
+
 /// The additional fields of a request.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -11,4 +13,7 @@ pub struct Input {
     /// `ecdsa-nistp256`, `ecdsa-nistp384` and `ecdsa-nistp521`.
     #[schemars(extend("x-hint" = "For SFTP: generate a key pair to log in with, unless there is one."))]
     pub generate_key: Option<String>,
+    /// For `sftp`: the passphrase of `private_key`. It is not stored.
+    #[schemars(extend("x-label" = "Passphrase of the key", "x-hint" = "If it has one. It is not stored."))]
+    pub passphrase: Option<Plaintext>,
 }

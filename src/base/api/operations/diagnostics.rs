@@ -95,6 +95,18 @@ pub struct StorageTestOptions {
     /// Stop before the login to a remote server. Only the node itself asks for this.
     #[serde(skip)]
     pub verify_only: bool,
+    /// Test `folder` as the source of a transfer. Only the node itself asks for this.
+    #[serde(skip)]
+    pub source: Option<SourceTest>,
+}
+
+/// What a transfer needs of its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceTest {
+    /// A complete listing.
+    Listing,
+    /// Also the right to delete.
+    Deletion,
 }
 
 /// The result of the test of a storage.

@@ -95,6 +95,9 @@ pub struct Answers {
     /// Our SSH private key there. For SFTP without this and without a password, a key pair is generated.
     #[schemars(extend("writeOnly" = true))]
     pub server_private_key: Option<String>,
+    /// The passphrase of that key. It is not stored.
+    #[schemars(extend("writeOnly" = true))]
+    pub server_key_passphrase: Option<String>,
     /// The CA certificates that verify the server, instead of those of the operating system.
     pub server_ca: Option<String>,
     /// The fingerprint or public key of the SFTP server. A dry run without it reports the one that the server presents.

@@ -106,7 +106,15 @@ impl RemoteFolder {
         self.rest = Err(StorageError::Io("the listing was interrupted".into()));
         let mut entries = entries.into_inner();
         while self.ready.len() < READ_AHEAD_ENTRIES {
-            let Some(batch) = entries.next().await? else { break };
+            let batch = match entries.next().await {
+                // The entries so far are valid, so the error follows them.
+                Err(error @ RemoteError::Truncated(_)) => {
+                    self.rest = Err(error.into());
+                    return Ok(());
+                }
+                batch => batch?,
+            };
+            let Some(batch) = batch else { break };
             for RemoteEntry {
                 name,
                 attributes: remote,
@@ -129,6 +137,10 @@ impl Folder for RemoteFolder {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError> {
         if self.ready.is_empty() {
             self.read_ahead().await?;
+        }
+        // The listing may have been cut short just after the last entry that was returned.
+        if let (true, Err(error)) = (self.ready.is_empty(), &self.rest) {
+            return Err(error.clone());
         }
         let count = max.max(1).min(self.ready.len());
         Ok(self.ready.drain(..count).collect())

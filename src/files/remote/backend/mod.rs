@@ -28,7 +28,7 @@ use self::listing::{Entries, RemoteFolder};
 use self::server::{NAME_LOCKS, Server, attributes, check_file, child, is_temporary};
 use self::task::Task;
 use self::upload::{Opened, Upload};
-use crate::client::RemoteError;
+use crate::client::{Audience, RemoteError};
 use crate::pool::Pool;
 
 /// How long a rename waits for the client to close the file. sshfs closes it shortly after the program has.
@@ -371,7 +371,13 @@ impl Backend for RemoteBackend {
         }
 
         server
-            .rename(&from_path, &to_path, renamed.replaced_size.is_some(), None)
+            .rename(
+                &from_path,
+                &to_path,
+                renamed.replaced_size.is_some(),
+                Audience::Client,
+                None,
+            )
             .await?;
         Ok(renamed)
     }

@@ -11,10 +11,11 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::path::{MAX_COMPONENT_BYTES, fold_case, windows};
 use argosy_storage::names::{join, random_bits, split};
 use argosy_storage::{ASIDE_PREFIX, Attributes, Environment, FileType, MountedPath, Restriction, StorageError};
+use argosy_util::error::Explain;
 use futures_util::future::BoxFuture;
 
 use super::listing::Entries;
-use crate::client::{Client, Reader, RemoteAttributes, RemoteError, replaced_path};
+use crate::client::{Audience, Client, Reader, RemoteAttributes, RemoteError};
 use crate::pool::{Lease, Pool};
 
 /// The beginning of every temporary name.
@@ -84,6 +85,18 @@ pub(super) fn temporary_path(path: &[u8]) -> Result<Vec<u8>, StorageError> {
     let middle = random_bits()?;
     let low = random_bits()?;
     let name = format!("{TEMPORARY_PREFIX}{high:08x}{middle:08x}{low:08x}{TEMPORARY_SUFFIX}");
+    Ok(sibling(path, name.as_bytes()))
+}
+
+/// Returns a new name next to `path`, for the file there while it is replaced in steps.
+///
+/// After a failure it can hold the only copy, so it is listed and never cleaned up, unlike the name of an unfinished upload.
+fn replaced_path(path: &[u8]) -> Result<Vec<u8>, StorageError> {
+    let name = format!(
+        "{TEMPORARY_PREFIX}replaced-{:08x}{:08x}",
+        random_bits()?,
+        random_bits()?
+    );
     Ok(sibling(path, name.as_bytes()))
 }
 
@@ -170,7 +183,7 @@ impl Server {
 
     /// Returns whether an operation is waiting for a connection.
     pub(super) fn is_contended(&self) -> bool {
-        Arc::strong_count(&self.demand) - 1 > self.settings.max_connections as usize
+        Arc::strong_count(&self.demand) - 1 > self.pool.capacity()
     }
 
     /// Returns the server's path for a caller's path.
@@ -222,18 +235,23 @@ impl Server {
         &self,
         error: RemoteError,
         path: &[u8],
+        audience: Audience,
         suspected: Option<Restriction>,
     ) -> StorageError {
         if self.is_ftp && error.is_refusal() && self.lookup(path).await.is_err() {
-            return error.with_advice(Some(Restriction::NoListing));
+            return error.explain_to(audience, Some(Restriction::NoListing));
         }
-        error.with_advice(suspected)
+        error.explain_to(audience, suspected)
     }
 
     /// Converts the failure of an upload that has begun. Only an HTTP server refuses a name that late.
-    pub(super) fn upload_error(&self, error: RemoteError, is_direct: bool) -> StorageError {
+    pub(super) fn upload_error(&self, error: RemoteError, audience: Audience, is_direct: bool) -> StorageError {
         let may_be_name = self.is_http && !is_direct && !matches!(error, RemoteError::Unsupported(_));
-        error.with_advice(may_be_name.then_some(Restriction::TemporaryNames))
+        match error {
+            // An HTTP server has then stored nothing, which a transfer must be able to tell from an interruption.
+            RemoteError::LoginRefused(_) if self.is_http => StorageError::Busy(error.explain()),
+            error => error.explain_to(audience, may_be_name.then_some(Restriction::TemporaryNames)),
+        }
     }
 
     async fn find_in_listing(&self, path: &[u8]) -> Result<RemoteAttributes, RemoteError> {
@@ -304,6 +322,7 @@ impl Server {
         from: &[u8],
         to: &[u8],
         replace: bool,
+        audience: Audience,
         suspected: Option<Restriction>,
     ) -> Result<(), StorageError> {
         let _name = self.lock_name(to).await;
@@ -313,10 +332,16 @@ impl Server {
 
         match self.rename_once(from, to, replace).await {
             Err(RemoteError::Unsupported(_) | RemoteError::Exists) if replace => {}
-            Err(error) if !replace => return Err(self.advise_exclusive(error, to, suspected).await),
-            result => return result.map_err(|error| error.with_advice(suspected)),
+            // Without `stat`, the client cannot tell that the name is taken.
+            Err(RemoteError::Failed(_)) if replace && !self.settings.stat && self.lookup(to).await?.is_some() => {}
+            Err(error) if !replace => return Err(self.advise_exclusive(error, to, audience, suspected).await),
+            result => return result.map_err(|error| error.explain_to(audience, suspected)),
         }
 
+        // Otherwise a file that has been published already would lose its name for a moment.
+        if self.settings.stat && self.lookup(from).await?.is_none() {
+            return Err(StorageError::NotFound);
+        }
         // A folder may have taken the name since the caller's lookup, and would stay hidden.
         let current = self.lookup(to).await?;
         if current.is_some_and(|entry| entry.file_type == FileType::Folder) {
@@ -326,7 +351,7 @@ impl Server {
         let old = replaced_path(to)?;
         self.rename_once(to, &old, false)
             .await
-            .map_err(|error| error.with_advice(suspected))?;
+            .map_err(|error| error.explain_to(audience, suspected))?;
         let result = self.rename_once(from, to, false).await;
 
         let cleanup = match result {
@@ -338,7 +363,7 @@ impl Server {
             tracing::warn!(?path, %error, "the previous version of a file remains on the remote server");
         }
 
-        Ok(result?)
+        result.map_err(|error| error.explain_to(audience, None))
     }
 
     /// Fails if `path` exists and the client would not notice. Without `stat`, it leaves that check to the server.

@@ -18,11 +18,16 @@ use futures_util::{StreamExt, stream};
 use super::RemoteBackend;
 use super::listing::Entries;
 use super::server::{Connection, Server, attributes, is_valid, parent, sibling};
-use crate::client::{RemoteError, WriteMode, Writer};
+use crate::client::{Audience, RemoteError, WriteMode, Writer};
 use crate::sftp::MAX_UNACKNOWLEDGED_BYTES;
 
 /// How much of an interrupted file is sent again. A server may have executed the last writes in any order.
 const RESENT_BYTES: u64 = MAX_UNACKNOWLEDGED_BYTES as u64 + 256 * 1024;
+
+/// Converts an error with the server's own words.
+fn reported(error: RemoteError) -> StorageError {
+    error.explain_to(Audience::Operator, None)
+}
 
 struct Upload {
     server: Arc<Server>,
@@ -48,13 +53,13 @@ impl FileWriter for Upload {
     async fn write(&mut self, data: Bytes) -> Result<(), StorageError> {
         self.size += data.len() as u64;
         let written = self.writer.write(data).await;
-        written.map_err(|error| self.server.upload_error(error, self.is_direct))
+        written.map_err(|error| self.server.upload_error(error, Audience::Operator, self.is_direct))
     }
 
     async fn finish(self: Box<Self>, verify: bool) -> Result<(), StorageError> {
         let upload = *self;
         if let Err(error) = upload.writer.finish().await {
-            return Err(upload.server.upload_error(error, upload.is_direct));
+            return Err(upload.server.upload_error(error, Audience::Operator, upload.is_direct));
         }
         drop(upload.connection);
 
@@ -117,7 +122,7 @@ impl RemoteBackend {
             return Err(StorageError::NotFound);
         }
 
-        let connection = server.connect().await?;
+        let connection = server.connect().await.map_err(reported)?;
         let size = if let WriteMode::Resume(size) = mode { size } else { 0 };
         let opened = connection.write(path, mode).await;
         let writer = match opened {
@@ -125,9 +130,11 @@ impl RemoteBackend {
             Err(error) => {
                 drop(connection);
                 return Err(match mode {
-                    WriteMode::New => server.advise_exclusive(error, path, None).await,
-                    WriteMode::Replace if !is_direct => error.with_advice(Some(Restriction::TemporaryNames)),
-                    WriteMode::Replace | WriteMode::Resume(_) => error.into(),
+                    WriteMode::New => server.advise_exclusive(error, path, Audience::Operator, None).await,
+                    WriteMode::Replace if !is_direct => {
+                        error.explain_to(Audience::Operator, Some(Restriction::TemporaryNames))
+                    }
+                    WriteMode::Replace | WriteMode::Resume(_) => reported(error),
                 });
             }
         };
@@ -157,7 +164,8 @@ impl TransferBackend for RemoteBackend {
     }
 
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
-        Ok(self.download(&self.server.path(&request.mounted)?, offset).await?)
+        let path = self.server.path(&request.mounted)?;
+        self.download(&path, offset).await.map_err(reported)
     }
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
@@ -165,9 +173,9 @@ impl TransferBackend for RemoteBackend {
         let to = self.server.path(to)?;
         if how.is_unused {
             let renamed = self.server.connect().await?.rename(&from, &to, true).await;
-            return renamed.map_err(|error| error.with_advice(Some(Restriction::NoRename)));
+            return renamed.map_err(|error| error.explain_to(Audience::Operator, Some(Restriction::NoRename)));
         }
-        self.server.rename(&from, &to, false, None).await
+        self.server.rename(&from, &to, false, Audience::Operator, None).await
     }
 
     async fn remove_file(&self, request: &Request, expected: Option<FileVersion>) -> Result<bool, StorageError> {
@@ -176,8 +184,8 @@ impl TransferBackend for RemoteBackend {
         {
             return Ok(false);
         }
-        self.server.remove(&self.server.path(&request.mounted)?).await?;
-        Ok(true)
+        let path = self.server.path(&request.mounted)?;
+        self.server.remove(&path).await.map(|()| true).map_err(reported)
     }
 
     async fn begin_temporary(
@@ -207,7 +215,7 @@ impl TransferBackend for RemoteBackend {
             return Ok(None);
         }
         let opened = self.download(&self.temporary_path(request, name)?, 0).await.map(Some);
-        opened.map_err(|error| error.with_advice(Some(Restriction::NoReadBack)))
+        opened.map_err(|error| error.explain_to(Audience::Operator, Some(Restriction::NoReadBack)))
     }
 
     async fn temporary_state(&self, request: &Request, name: &str) -> Result<TemporaryState, StorageError> {
@@ -230,7 +238,7 @@ impl TransferBackend for RemoteBackend {
         let path = self.temporary_path(request, name)?;
         let target = self.server.path(&request.mounted)?;
         self.server
-            .rename(&path, &target, replace, Some(Restriction::NoRename))
+            .rename(&path, &target, replace, Audience::Operator, Some(Restriction::NoRename))
             .await
     }
 

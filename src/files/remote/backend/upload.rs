@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::download::Source;
 use super::server::{Connection, Server, attributes, check_file, temporary_path};
 use super::task::{Task, Transfer};
-use crate::client::{RemoteAttributes, RemoteError, WriteMode, Writer};
+use crate::client::{Audience, RemoteAttributes, RemoteError, WriteMode, Writer};
 
 const REORDER_LIMITS: ReorderLimits = ReorderLimits {
     max_bytes: 8 * 1024 * 1024,
@@ -163,7 +163,7 @@ impl Sink {
                 hash.extend(&data);
             }
             let written = stream.0.write(data).await;
-            written.map_err(|error| self.server.upload_error(error, self.is_direct()))?;
+            written.map_err(|error| self.server.upload_error(error, Audience::Client, self.is_direct()))?;
             next = self.early.take(self.written).map(Bytes::from);
         }
 
@@ -240,7 +240,7 @@ impl Sink {
             self.authorize_publish(self.existing.as_ref())?;
         }
         let finished = self.finish_stream().await;
-        finished.map_err(|error| self.server.upload_error(error, self.is_direct()))?;
+        finished.map_err(|error| self.server.upload_error(error, Audience::Client, self.is_direct()))?;
         self.is_removable = true;
         self.server.try_set_times(&self.path, self.times).await;
         let stored = self.verify().await?;
@@ -298,6 +298,7 @@ impl Sink {
                 &self.path,
                 &self.target,
                 self.existing.is_some(),
+                Audience::Client,
                 Some(Restriction::NoRename),
             )
             .await

@@ -40,6 +40,12 @@ impl Reply {
         format!("{} {}", self.code, printable(&self.text))
     }
 
+    /// Fails if this refuses a session because there are too many.
+    pub fn check_session_limit(&self) -> Result<(), RemoteError> {
+        let limit = RemoteError::from_session_limit(&self.message());
+        limit.filter(|_| self.code >= 400).map_or(Ok(()), Err)
+    }
+
     /// Converts an unwanted reply. The result is never `NotFound`, because 550 stands for any failure.
     pub fn error(&self) -> RemoteError {
         match self.code {
@@ -90,6 +96,7 @@ pub(super) struct Control {
     timeout: Duration,
     /// Whether every command has had its final reply. Otherwise a reply could be attributed to the wrong command.
     synchronized: bool,
+    pub is_logged_in: bool,
 }
 
 impl Control {
@@ -98,6 +105,7 @@ impl Control {
             connection: BufReader::new(stream),
             timeout,
             synchronized: true,
+            is_logged_in: false,
         }
     }
 
@@ -154,6 +162,9 @@ impl Control {
     pub async fn reply(&mut self) -> Result<Reply, RemoteError> {
         let reply = within(self.timeout, "a reply of the FTP server", self.read_reply()).await?;
         if reply.code == 421 {
+            if !self.is_logged_in {
+                reply.check_session_limit()?;
+            }
             return Err(reply.error());
         }
         self.synchronized = reply.code >= 200;

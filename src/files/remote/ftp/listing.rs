@@ -8,7 +8,7 @@ use argosy_storage::FileType;
 use argosy_util::error::Message;
 use bytes::Bytes;
 
-use super::control::{Connection, read_line};
+use super::control::Connection;
 use super::parse;
 use super::session::{Session, is_unknown_command, unless_refused};
 use crate::client::{RemoteAttributes, RemoteEntry, RemoteError};
@@ -123,9 +123,12 @@ impl Session {
 
         let mut batch = Vec::new();
         let now = Clock::system().now();
+        let timeout = self.dialer.timeout;
         let read = async {
             while batch.is_empty() || data.buffer().contains(&b'\n') {
-                let Some(line) = read_line(&mut data).await? else { break };
+                let Some(line) = self.next_line(&mut data).await? else {
+                    break;
+                };
                 let entry = if self.has_mlst {
                     parse::facts(&line)
                 } else {
@@ -143,7 +146,7 @@ impl Session {
             Ok(())
         };
 
-        if let Err(error) = within(self.dialer.timeout, "a listing from the FTP server", read).await {
+        if let Err(error) = within(timeout, "a listing from the FTP server", read).await {
             return Err(self.interrupted(error).await);
         }
 
@@ -164,7 +167,7 @@ impl Session {
             while let Some(line) = within(
                 self.dialer.timeout,
                 "a listing from the FTP server",
-                read_line(&mut data),
+                self.next_line(&mut data),
             )
             .await?
             {

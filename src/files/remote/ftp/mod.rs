@@ -3,7 +3,7 @@
 //! FTP has no exclusive create, and `RNTO` replaces its target on most servers. [`WriteMode::New`] and a rename without
 //! `replace` therefore check first, and proceed only if a complete listing lacks the name. They never replace a file
 //! that existed throughout that check, but can replace one that another session creates between the check and the
-//! command. A rename with `replace` never deletes the target first, so it fails on a server that does not replace.
+//! command. A rename with `replace` never deletes the target first, so it fails with `Exists` on a server that does not replace.
 
 mod control;
 mod listing;
@@ -77,6 +77,10 @@ pub struct FtpConnector {
     pub account: Option<Zeroizing<String>>,
     /// Whether files are transferred as text, with LF as the local line ending.
     pub ascii: bool,
+    /// Whether names are in UTF-8, so that the server is asked to use that.
+    pub has_utf8_names: bool,
+    /// Whether a data connection may end without the `close_notify` of TLS.
+    pub allow_missing_close_notify: bool,
 }
 
 /// Returns settings like `config`, which was built from `tls`, that allow only TLS 1.2.
@@ -142,6 +146,7 @@ impl FtpConnector {
 
         let mut control = self.start_control(dialer, socket, tls.as_ref(), observer).await?;
         self.log_in(&mut control).await?;
+        control.is_logged_in = true;
         observer(Step::LoggedIn("password"));
 
         if tls.is_some() {
@@ -151,7 +156,7 @@ impl FtpConnector {
 
         let features = control.send("FEAT", b"").await?;
         let has = |feature: &str| features.code == 211 && features.mentions(&format!("\n {feature}"));
-        if has("utf8") {
+        if has("utf8") && self.has_utf8_names {
             control.send("OPTS", b"UTF8 ON").await?;
         }
         control.require("TYPE", b"I", &[200]).await?;
@@ -163,6 +168,8 @@ impl FtpConnector {
             has_offset: false,
             is_ascii: false,
             ends_in_cr: false,
+            lacks_close_notify: false,
+            download: None,
             control,
             dialer: dialer.clone(),
             data_host,
@@ -229,6 +236,7 @@ async fn check_greeting(control: &mut Control, mut reply: Reply, observer: &Obse
         reply = control.reply().await?;
     }
     if reply.code != 220 {
+        reply.check_session_limit()?;
         return Err(RemoteError::Unreachable(Message::new(format!(
             "the FTP server refused the connection: {}",
             reply.message()
@@ -251,12 +259,14 @@ async fn require_protection(control: &mut Control, verb: &str, argument: &str, c
 impl FtpConnector {
     async fn log_in(&self, control: &mut Control) -> Result<(), RemoteError> {
         let mut reply = control.send("USER", self.username.as_bytes()).await?;
+        reply.check_session_limit()?;
         if reply.code == 331 {
             // Some servers answer a wrong password by closing the connection.
             reply = match send_secret(control, "PASS", &self.password).await {
                 Err(RemoteError::Unreachable(reason)) => return Err(RemoteError::LoginFailed(reason)),
                 reply => reply?,
             };
+            reply.check_session_limit()?;
             if (400..500).contains(&reply.code) {
                 return Err(RemoteError::LoginFailed(Message::new(reply.message())));
             }
@@ -306,6 +316,10 @@ async fn send_secret(control: &mut Control, verb: &str, secret: &str) -> Result<
         Err(RemoteError::InvalidName(_)) => Err(RemoteError::Settings(Message::new(format!(
             "the value for {verb} has a line break or is too long"
         )))),
+        Err(RemoteError::Deferred(message)) => Err(RemoteError::Deferred(Message {
+            detail: redact(&message.detail),
+            hint: message.hint,
+        })),
         Err(RemoteError::Protocol(message)) => Err(RemoteError::Protocol(Message::new(redact(&message.to_string())))),
         Err(RemoteError::Unreachable(message)) => Err(RemoteError::Unreachable(Message {
             detail: redact(&message.detail),
@@ -414,6 +428,12 @@ impl Client for FtpClient {
 
         // Some servers look for the source only now.
         let result = session.explain(result, from).await;
+
+        // IIS does not replace, and has no reply of its own for that.
+        let may_be_taken = replace && matches!(result, Err(RemoteError::Failed(_) | RemoteError::Denied(_)));
+        if may_be_taken && session.stat(to).await.is_ok() {
+            return Err(RemoteError::Exists);
+        }
         session.explain(result, parent(to)).await
     }
 

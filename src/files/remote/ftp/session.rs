@@ -1,18 +1,20 @@
 //! A logged-in session: paths, data connections and attributes.
 
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::windows;
 use argosy_net::dial::{Dialer, Stream};
 use argosy_storage::FileType;
+use argosy_util::error::Message;
 use bytes::Bytes;
 use rustls::ClientConfig;
 use rustls::client::{ClientSessionMemoryCache, ClientSessionStore};
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use super::control::{Connection, Control, check_argument};
+use super::control::{Connection, Control, check_argument, read_line};
 use super::{advise_unreachable, parse};
 use crate::client::{RemoteAttributes, RemoteEntry, RemoteError};
 use crate::connect::{start_tls, unobserved, within};
@@ -45,6 +47,13 @@ pub(super) fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {
     (!matches!(name, b"" | b"." | b"..")).then_some((folder, name))
 }
 
+/// A file that is being received.
+pub(super) struct Download {
+    argument: Vec<u8>,
+    /// The offset after the last byte that has arrived.
+    position: u64,
+}
+
 /// A logged-in session.
 pub(super) struct Session {
     pub control: Control,
@@ -63,6 +72,10 @@ pub(super) struct Session {
     pub is_ascii: bool,
     /// Whether the data of an ASCII transfer so far ends in CR.
     pub ends_in_cr: bool,
+    /// Whether the latest data connection has ended without `close_notify`.
+    pub lacks_close_notify: bool,
+    /// The file that the latest data connection has received, unless that was a listing.
+    pub download: Option<Download>,
     pub has_mlst: bool,
     pub has_mfmt: bool,
     pub has_epsv: bool,
@@ -253,6 +266,12 @@ impl Session {
         }
 
         self.control.require(verb, argument, &[125, 150]).await?;
+        self.lacks_close_notify = false;
+        self.download = (verb == "RETR").then(|| Download {
+            argument: argument.to_vec(),
+            position: offset,
+        });
+
         let stream: Box<dyn Stream> = match self.tls.clone() {
             None => Box::new(socket),
             Some((config, name)) => match start_tls(&self.dialer, socket, config, &name, &unobserved()).await {
@@ -287,6 +306,10 @@ impl Session {
             226 if reply.mentions("failed to open directory") || reply.mentions("failed to list") => {
                 Err(RemoteError::Denied(reply.message()))
             }
+            // Pure-FTPd cuts a listing short, and z/OS the lines of a file.
+            226 | 250 if reply.mentions("output truncated") || reply.mentions("data was truncated") => {
+                Err(RemoteError::Truncated(reply.message()))
+            }
             // RFC 959 allows both. IBM's servers send 250.
             226 | 250 => Ok(()),
             450 | 550 | 553 => Err(reply.error()),
@@ -301,18 +324,72 @@ impl Session {
     pub async fn end_download(&mut self, data: &mut Connection) -> Result<(), RemoteError> {
         // Some servers wait for `close_notify`, and others have already closed the socket.
         let _ = tokio::time::timeout(self.dialer.timeout, data.shutdown()).await;
-        self.confirm().await
+        self.confirm().await?;
+
+        if self.lacks_close_notify {
+            self.check_unannounced_end().await?;
+        }
+        Ok(())
+    }
+
+    /// Decides about data whose end TLS has not authenticated, so that anyone on the way could have cut it short.
+    async fn check_unannounced_end(&mut self) -> Result<(), RemoteError> {
+        const CAUSE: &str = "it has confirmed the transfer, but has closed the data connection without the `close_notify` of \
+             TLS, so the data may be incomplete";
+
+        if !self.connector.allow_missing_close_notify {
+            let hint = "if the server always does that, set `allow_missing_close_notify` on the storage \
+                 (`--allow-missing-close-notify true`)";
+            return Err(RemoteError::Protocol(Message::hinted(CAUSE, hint)));
+        }
+        let Some(download) = self.download.take() else {
+            return Ok(());
+        };
+
+        let size = unless_refused(self.control.require("SIZE", &download.argument, &[213]).await)?;
+        if size.and_then(|size| parse::number(&size.text)) != Some(download.position) {
+            return Err(RemoteError::Protocol(Message::new(format!(
+                "{CAUSE}, and it does not confirm a size of {} bytes",
+                download.position
+            ))));
+        }
+        Ok(())
+    }
+
+    /// Notes an end without `close_notify`, and turns it into a normal one. [`end_download`](Self::end_download) decides about it.
+    fn note_end(&mut self, read: io::Result<usize>) -> Result<usize, RemoteError> {
+        match read {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                self.lacks_close_notify = true;
+                Ok(0)
+            }
+            read => Ok(read?),
+        }
+    }
+
+    /// Returns the next line of a listing, or `None` at its end.
+    pub async fn next_line(&mut self, data: &mut Connection) -> Result<Option<Vec<u8>>, RemoteError> {
+        let available = data.fill_buf().await.map(<[u8]>::len);
+        match self.note_end(available)? {
+            0 => Ok(None),
+            _ => read_line(data).await,
+        }
     }
 
     /// Returns the next chunk of a download, or `None` once the server has confirmed its end.
     pub async fn next_chunk(&mut self, data: &mut Connection) -> Result<Option<Bytes>, RemoteError> {
         loop {
             let mut chunk = Vec::with_capacity(MAX_CHUNK_BYTES);
-            let read = async { Ok(data.read_buf(&mut chunk).await?) };
-            let length = match within(self.dialer.timeout, "data from the FTP server", read).await {
+            let timeout = self.dialer.timeout;
+            let read = async { self.note_end(data.read_buf(&mut chunk).await) };
+            let length = match within(timeout, "data from the FTP server", read).await {
                 Ok(length) => length,
                 Err(error) => return Err(self.interrupted(error).await),
             };
+            if let Some(download) = &mut self.download {
+                download.position += length as u64;
+            }
+
             let mut chunk = self.decode(chunk);
             if !chunk.is_empty() {
                 chunk.shrink_to_fit();
@@ -400,7 +477,11 @@ impl Session {
         let mut entries = self.list(folder, Some(name)).await?;
         let mut found = None;
         loop {
-            let batch = self.next_entries(&mut entries).await?;
+            let batch = match self.next_entries(&mut entries).await {
+                // The server has not found the name either, and the listing shows that its folder is readable.
+                Err(RemoteError::Truncated(_)) => break,
+                batch => batch?,
+            };
             if batch.is_empty() {
                 break;
             }

@@ -423,19 +423,22 @@ pub(super) fn status_error(status: StatusCode, method: &str) -> RemoteError {
         )),
         (403, _) => RemoteError::Denied(message),
         (405 | 501, "GET") => RemoteError::Failed(message),
+        (411, "PUT") => RemoteError::Unsupported("large uploads, because the server rejects chunked transfer coding"),
+        (412, "PUT" | "MOVE") => RemoteError::Exists,
+        (507, _) => RemoteError::Full,
+        // These state that nothing was stored, so the upload is not in doubt.
+        (408 | 429 | 503, "PUT") => {
+            RemoteError::Deferred(Message::new(format!("the remote server is unavailable: {message}")))
+        }
+        (409, "PUT") => RemoteError::Denied(format!("{message}; check that the parent folder exists")),
+        (400..=499 | 501, "PUT") => RemoteError::Denied(message),
         (405 | 501, _) => RemoteError::Unsupported(match method {
-            "PUT" => "uploading to this path",
             "DELETE" => "deleting",
             "MOVE" => "renaming",
             "MKCOL" => "creating folders",
             _ => "looking up files",
         }),
-        (409, "PUT" | "MOVE" | "MKCOL") => {
-            RemoteError::Failed(format!("{message}; check that the parent folder exists"))
-        }
-        (411, "PUT") => RemoteError::Unsupported("large uploads, because the server rejects chunked transfer coding"),
-        (412, "PUT" | "MOVE") => RemoteError::Exists,
-        (507, _) => RemoteError::Full,
+        (409, "MOVE" | "MKCOL") => RemoteError::Failed(format!("{message}; check that the parent folder exists")),
         (408 | 429 | 502..=504, _) => {
             RemoteError::Unreachable(Message::new(format!("the remote server is unavailable: {message}")))
         }

@@ -9,7 +9,9 @@ use argosy_model::catalog::SftpStorage;
 use argosy_model::ssh_algorithms::AlgorithmList;
 use argosy_util::error::Message;
 use parking_lot::Mutex;
-use russh::client::{AuthResult, Config, GexParams, Handle, Handler, KeyboardInteractiveAuthResponse as Challenge};
+use russh::client::{
+    AuthResult, Config, DisconnectReason, GexParams, Handle, Handler, KeyboardInteractiveAuthResponse as Challenge,
+};
 use russh::keys::{Algorithm, HashAlg, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate};
 use russh::{Disconnect, MethodKind, Preferred, SshId, cipher, kex, mac};
 
@@ -40,6 +42,7 @@ const NIST_KEX: [kex::Name; 3] = [
 /// A connection to a server whose host key is pinned.
 pub struct SshConnection {
     pub handle: Handle<Events>,
+    pub farewell: Farewell,
     _socket: Socket,
 }
 
@@ -50,6 +53,23 @@ impl SshConnection {
             self.handle.await
         };
         let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, disconnect).await;
+    }
+}
+
+/// The reason that the server has given for disconnecting. Clones share it.
+#[derive(Clone, Default)]
+pub struct Farewell(Arc<Mutex<Option<String>>>);
+
+impl Farewell {
+    /// Adds the reason to `error`, which may then turn out to be about a limit on sessions.
+    pub fn explain(&self, mut error: RemoteError) -> RemoteError {
+        let Some(words) = self.0.lock().clone() else {
+            return error;
+        };
+        if let RemoteError::Unreachable(message) | RemoteError::LoginFailed(message) = &mut error {
+            message.detail += &format!(": {words}");
+        }
+        RemoteError::from_session_limit(&words).unwrap_or(error)
     }
 }
 
@@ -82,6 +102,7 @@ impl HostKey {
 pub struct Events {
     spec: Arc<SftpStorage>,
     presented: Arc<Mutex<Option<HostKey>>>,
+    farewell: Farewell,
     /// Taken by the first banner, so that a server cannot cause many events.
     observer: Option<Observer>,
 }
@@ -96,6 +117,16 @@ impl Handler for Events {
         let trusted = self.spec.is_pinned(&fingerprint);
         *self.presented.lock() = Some(HostKey { algorithm, fingerprint });
         Ok(trusted)
+    }
+
+    async fn disconnected(&mut self, reason: DisconnectReason<Self::Error>) -> Result<(), Self::Error> {
+        match reason {
+            DisconnectReason::ReceivedDisconnect(reason) => {
+                *self.farewell.0.lock() = Some(printable(reason.message.as_bytes())).filter(|words| !words.is_empty());
+                Ok(())
+            }
+            DisconnectReason::Error(error) => Err(error),
+        }
     }
 
     async fn auth_banner(&mut self, banner: &str, _: &mut russh::client::Session) -> Result<(), Self::Error> {
@@ -172,7 +203,9 @@ impl SftpConnector {
                 .await?;
             let socket = Socket(stream.tcp().as_fd().try_clone_to_owned()?.into());
             let presented = Arc::new(Mutex::new(None));
+            let farewell = Farewell::default();
             let events = Events {
+                farewell: farewell.clone(),
                 spec: self.spec.clone(),
                 presented: presented.clone(),
                 observer: Some(observer.clone()),
@@ -188,6 +221,7 @@ impl SftpConnector {
                     *self.trusted_key_type.lock() = Some(key.algorithm);
                     return Ok(SshConnection {
                         handle,
+                        farewell,
                         _socket: socket,
                     });
                 }

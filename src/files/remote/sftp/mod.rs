@@ -25,7 +25,7 @@ use self::files::{OpenHandle, SftpListing, SftpReader, SftpWriter};
 use self::session::Session;
 use self::wire::{Request, attribute, kind, open};
 use crate::client::{
-    Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteError, Step, WriteMode, Writer, replaced_path,
+    Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteError, Step, WriteMode, Writer,
 };
 use crate::connect::within;
 
@@ -85,9 +85,13 @@ impl Connector for SftpConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         let timeout = self.dialer.timeout;
         let mut ssh = self.handshake(observer).await?;
-        let method = within(timeout, "the login", self.log_in(&mut ssh.handle)).await?;
+        let farewell = ssh.farewell.clone();
+        let method = within(timeout, "the login", self.log_in(&mut ssh.handle)).await;
+        let method = method.map_err(|error| farewell.explain(error))?;
         observer(Step::LoggedIn(method));
-        let (session, extensions) = within(timeout, "the SFTP subsystem", Session::start(ssh, timeout)).await?;
+        let (session, extensions) = within(timeout, "the SFTP subsystem", Session::start(ssh, timeout))
+            .await
+            .map_err(|error| farewell.explain(error))?;
         let offers = |name: &[u8]| extensions.iter().any(|offered| offered == name);
         let mut client = SftpClient {
             session: Arc::new(session),
@@ -164,29 +168,6 @@ impl SftpClient {
         let result = self.run(Request::new(kind::RENAME, from).string(to)).await;
         self.detect_existing(to, result).await
     }
-
-    /// Replaces a file on a server whose rename does not. The old file is removed only once the new one has its name.
-    async fn replace_in_steps(&self, from: &[u8], to: &[u8]) -> Result<(), RemoteError> {
-        for path in [from, to] {
-            if self.file_type(path).await?.ok_or(RemoteError::NotFound)? == FileType::Folder {
-                return Err(RemoteError::Exists);
-            }
-        }
-
-        let old = replaced_path(to)?;
-        self.plain_rename(to, &old).await?;
-        let result = self.plain_rename(from, to).await;
-
-        let cleanup = match result {
-            Ok(()) => self.remove(&old).await,
-            Err(_) => self.plain_rename(&old, to).await,
-        };
-        if let Err(error) = cleanup {
-            let path = crate::client::printable(&old);
-            tracing::warn!(path, %error, "the previous version of a file remains on the remote server");
-        }
-        result
-    }
 }
 
 #[async_trait]
@@ -260,10 +241,7 @@ impl Client for SftpClient {
                 result => return result,
             }
         }
-        match self.plain_rename(from, to).await {
-            Err(RemoteError::Exists) if replace && self.stat && from != to => self.replace_in_steps(from, to).await,
-            result => result,
-        }
+        self.plain_rename(from, to).await
     }
 
     async fn remove(&self, path: &[u8]) -> Result<(), RemoteError> {

@@ -1,4 +1,4 @@
-//! vsftpd, ProFTPD and libunftp. The first two require data connections to resume the TLS session.
+//! vsftpd, ProFTPD, Pure-FTPd and libunftp. The first two require data connections to resume the TLS session.
 
 use std::fs::{self, File, Permissions};
 use std::net::{TcpListener, TcpStream};
@@ -27,6 +27,8 @@ pub enum Program {
     Vsftpd,
     /// ProFTPD.
     Proftpd,
+    /// Pure-FTPd, without TLS. Its user is `partner`.
+    PureFtpd,
     /// libunftp, from `tests/independent`. It has no implicit TLS.
     Libunftp,
 }
@@ -48,7 +50,7 @@ impl FtpServer {
         Self::start_with(program, implicit, "")
     }
 
-    /// Like [`start`](Self::start), with `extra` lines in the configuration of vsftpd or ProFTPD.
+    /// Like [`start`](Self::start), with `extra` lines in the configuration of vsftpd or ProFTPD, or arguments of Pure-FTPd.
     pub fn start_with(program: Program, implicit: bool, extra: &str) -> Self {
         let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target");
         let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(default, PathBuf::from);
@@ -105,6 +107,22 @@ TLSLog {base}/tls-log\n{}\n",
                 command
                     .arg(tools.join("usr/sbin/proftpd"))
                     .args(["-n", "-c", &format!("{base}/settings")]);
+            }
+            Program::PureFtpd => {
+                let tools = target.join("test-tools/pure-ftpd/usr").canonicalize().unwrap();
+                let user = format!("partner:{PASSWORD_HASH}:{OWNER}:{OWNER}::{base}/root/./::::::::::::\n");
+                write("users", &user);
+                let mut index = Command::new(tools.join("bin/pure-pw"));
+                index
+                    .args(["mkdb", "users.db", "-f", "users"])
+                    .current_dir(folder.path());
+                assert!(index.status().unwrap().success());
+
+                let settings =
+                    format!("-S 127.0.0.1,{port} -l puredb:{base}/users.db -g {base}/pid -u {OWNER} -E -H {extra}");
+                command
+                    .arg(tools.join("sbin/pure-ftpd"))
+                    .args(settings.split_whitespace());
             }
             Program::Libunftp => {
                 command.arg(target.join("independent/debug/independent-ftp"));
@@ -189,5 +207,7 @@ pub fn connector(port: u16, security: FtpSecurity) -> FtpConnector {
         password: "secret".to_owned().into(),
         account: None,
         ascii: false,
+        has_utf8_names: true,
+        allow_missing_close_notify: false,
     }
 }

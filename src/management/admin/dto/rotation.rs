@@ -72,7 +72,7 @@ impl Pinned for HostKey {
 
     fn successor(&self, new: &NewKey) -> Result<Value, Problem> {
         let algorithm = new.algorithm.as_ref().unwrap_or(&self.algorithm);
-        Ok(json!({ "algorithm": algorithm, "private_key": new.private_key }))
+        Ok(json!({ "algorithm": algorithm, "private_key": new.private_key, "passphrase": new.password }))
     }
 
     fn is_regenerated_by(&self, input: &Value) -> bool {

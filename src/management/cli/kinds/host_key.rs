@@ -38,9 +38,12 @@ pub struct HostKeyArgs {
     /// Algorithm of the generated key
     #[arg(long, default_value = "ed25519", value_parser = HostKeyAlgorithm::NAMES, conflicts_with = "private_key_file")]
     algorithm: String,
-    /// Import this private key (unencrypted PEM) so that clients keep seeing the same host key
+    /// Import this private key so that clients keep seeing the same host key
     #[arg(long, value_name = "FILE")]
     private_key_file: Option<PathBuf>,
+    /// File containing the passphrase of that key; `-` reads standard input
+    #[arg(long, value_name = "FILE", requires = "private_key_file")]
+    passphrase_file: Option<PathBuf>,
 }
 
 impl ToPatch for HostKeyArgs {
@@ -52,6 +55,9 @@ impl ToPatch for HostKeyArgs {
             Some(file) => put(&mut fields, "private_key", Some(input::read_text(&file)?)),
             None => put(&mut fields, "algorithm", Some(self.algorithm)),
         }
+
+        let passphrase = self.passphrase_file.as_deref().map(input::read_secret_file);
+        put(&mut fields, "passphrase", passphrase.transpose()?);
         Ok(fields)
     }
 }

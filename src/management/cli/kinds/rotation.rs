@@ -77,7 +77,7 @@ struct NewKeyArgs {
 pub(super) fn hide_unused_flag(kind: Kind, arg: Arg) -> Arg {
     let is_unused = match arg.get_long() {
         Some("name" | "chain" | "pkcs12") => kind != Kind::Certificate,
-        Some("subject" | "valid-for" | "passphrase-file") => kind == Kind::HostKey,
+        Some("subject" | "valid-for") => kind == Kind::HostKey,
         _ => false,
     };
     if is_unused { arg.hide(true) } else { arg }

@@ -57,7 +57,7 @@ pub enum StorageCommand {
     Test {
         #[command(flatten)]
         target: NameArg,
-        /// Also create a small hidden file, and remove it
+        /// Also create a small hidden file, and remove it; for a bucket, try every behaviour that Argosy relies on
         #[arg(long)]
         write: bool,
         /// Create the file in this folder of a remote storage, which must exist

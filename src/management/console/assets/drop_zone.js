@@ -19,6 +19,7 @@ const ZONES = {
   certificate: { types: ["certificate"], wanted: "a certificate (.cer, .crt, .pem, .p7b)" },
   crl: { types: ["crl"], wanted: "a revocation list (.crl)" },
   "private-key": { types: ["private-key"], wanted: "an unencrypted private key (.key, .pem)" },
+  "ssh-private-key": { types: ["private-key", "locked-key"], wanted: "a private key (.key, .pem, .ppk)" },
   "ssh-key": { types: ["ssh-key"], wanted: "an SSH public key (.pub)" },
   "pgp-public": { types: ["pgp-public"], wanted: "an OpenPGP public key (.asc, .gpg)" },
   "pgp-key": { types: ["pgp-public", "pgp-private"], wanted: "an OpenPGP key (.asc, .gpg)" },

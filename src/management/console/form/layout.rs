@@ -19,7 +19,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
     let variant = spec["type"].as_str().unwrap_or_default();
     match (kind, variant) {
         (Kind::Storage, "" | "posix") => "root scanner encryption encryption.enabled",
-        (Kind::Storage, "sftp") => "host port username password generate_key private_key root host_keys",
+        (Kind::Storage, "sftp") => "host port username password generate_key private_key passphrase root host_keys",
         (Kind::Storage, "smb") => "host port share username password root require_encryption",
         (Kind::Storage, _) => {
             "host port url security username password root account container bucket region endpoint prefix \
@@ -124,6 +124,7 @@ fn dropped_files(kind: Kind, name: &str, field: &Value) -> Option<&'static str> 
         (_, "ca_certificates") | (Kind::Authority, "certificates") => "certificate",
         (Kind::Authority, "crls") => "crl",
         (Kind::Authority, "keys") | (Kind::Account, "key") | (Kind::HostKey, "certificate") => "ssh-key",
+        (Kind::Storage | Kind::HostKey, "private_key") => "ssh-private-key",
         (_, "private_key" | "client_key") => "private-key",
         (_, "service_account_key" | "oauth_service_account_key") => "json-key",
         _ => return None,
@@ -224,8 +225,10 @@ pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
 
     if kind == Kind::Storage && spec["type"] != "sftp" {
         argosy_model::schema::for_each_node(&mut schema, &mut |node| {
-            if let Some(field) = node.pointer_mut("/properties/generate_key") {
-                field["x-unused"] = true.into();
+            for pointer in ["/properties/generate_key", "/properties/passphrase"] {
+                if let Some(field) = node.pointer_mut(pointer) {
+                    field["x-unused"] = true.into();
+                }
             }
         });
     }

@@ -43,8 +43,7 @@ impl Source {
     fn fields(self, kind: Kind) -> &'static [&'static str] {
         match (self, kind) {
             (Self::Files, Kind::Certificate) => &["pkcs12", "pkcs12_password"],
-            (Self::Files, Kind::PgpKey) => &["private_key", "passphrase"],
-            (Self::Files, Kind::HostKey) => &["private_key"],
+            (Self::Files, Kind::PgpKey | Kind::HostKey) => &["private_key", "passphrase"],
             (Self::Generate, Kind::PgpKey) => &["user_id", "algorithm", "valid_for"],
             (Self::Generate, Kind::HostKey) => &["algorithm"],
             (Self::SelfSigned, Kind::Certificate) => &["self_signed", "algorithm"],
@@ -124,7 +123,11 @@ pub fn adapt(kind: Kind, schema: &mut Value, spec: &Value) {
             "A renewal for the same key, or the answer to a signing request, needs no key.",
         ],
         Kind::PgpKey => ["pgp-key", "Key", "A partner’s public key, or your own private key."],
-        _ => ["private-key", "Private key", "Without a passphrase."],
+        _ => [
+            "ssh-private-key",
+            "Private key",
+            "In the format of OpenSSH or PuTTY, or PEM.",
+        ],
     };
     let zone = json!({ "x-drop": accepts, "x-label": label, "description": hint, "x-import": true });
     let password = json!({ "x-label": "Password of the file", "description": "If it has one. It is not stored." });

@@ -17,6 +17,8 @@ pub enum ServerLogin {
         password: Option<String>,
         /// The SSH private key.
         private_key: Option<String>,
+        /// The passphrase of that key.
+        passphrase: Option<String>,
     },
     /// With a new SSH key.
     GeneratedKey,
@@ -149,10 +151,17 @@ fn server(server: &Storage, login: &ServerLogin) -> Value {
 
     match login {
         ServerLogin::GeneratedKey => spec[field!(storage::Input, generate_key)] = json!("ed25519"),
-        ServerLogin::Given { password, private_key } => {
+        ServerLogin::Given {
+            password,
+            private_key,
+            passphrase,
+        } => {
             spec[field!(RemoteSettings, password)] = json!(password);
             if let Some(key) = private_key {
                 spec[field!(SftpStorage, private_key)] = json!(key);
+            }
+            if let Some(passphrase) = passphrase {
+                spec[field!(storage::Input, passphrase)] = json!(passphrase);
             }
         }
     }

@@ -199,8 +199,17 @@ fn via(answers: &Answers) -> Result<Option<Via>, Problem> {
             ("login" | "keys" | "invitation", Some(Via::Server | Via::As2))
             | ("allowed_networks", Some(Via::Server)) => "applies only if the partner connects to us",
             (
-                "server_url" | "server_user" | "server_password" | "server_private_key" | "server_ca" | "host_key"
-                | "legacy_algorithms" | "pull_from" | "delete_pulled" | "push_to",
+                "server_url"
+                | "server_user"
+                | "server_password"
+                | "server_private_key"
+                | "server_key_passphrase"
+                | "server_ca"
+                | "host_key"
+                | "legacy_algorithms"
+                | "pull_from"
+                | "delete_pulled"
+                | "push_to",
                 Some(Via::Login | Via::As2),
             )
             | ("gateway" | "pinned_certificate", Some(Via::Login)) => {

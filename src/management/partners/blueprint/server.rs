@@ -190,7 +190,11 @@ fn login(answers: &Answers, server: &Storage) -> Result<ServerLogin, Problem> {
             "server_password",
             "is needed, because only SFTP has keys",
         )),
-        (password, private_key) => Ok(ServerLogin::Given { password, private_key }),
+        (password, private_key) => Ok(ServerLogin::Given {
+            password,
+            private_key,
+            passphrase: answers.server_key_passphrase.clone(),
+        }),
     }
 }
 

@@ -527,10 +527,8 @@ impl<'a> Destination<'a> {
         }
         match writer.finish(false).await {
             Ok(()) => {}
-            // An HTTP server refuses a file only after it has been sent.
-            Err(error @ (VfsError::Exists | VfsError::StorageDenied(_) | VfsError::NotFound))
-                if !endpoint.capabilities().visible_uploads =>
-            {
+            // An HTTP server refuses a file only after it has been sent, and then has none of it.
+            Err(error) if !matches!(error, VfsError::Io(_)) && !endpoint.capabilities().visible_uploads => {
                 return Err(fault(endpoint, error).await);
             }
             Err(error) => return Err(unknown(fault(endpoint, error).await)),

@@ -26,6 +26,7 @@ mod batch;
 mod config;
 mod control;
 mod growth;
+mod late_receipts;
 mod ledger;
 mod outages;
 mod partners;
@@ -246,6 +247,7 @@ impl TransferRun {
                 () = self.node.wakeups.sleep_until(config.pause_end) => {}
                 result = self.dispatch(&config, &mut tasks) => match result? {},
                 result = self.follow_timetable(&config) => match result? {},
+                result = self.follow_late_receipts(&config) => match result? {},
                 never = self.resume_for_partners(&config) => match never {},
                 never = self.select_arrivals(&config) => match never {},
                 never = self.remove_orphans(&config, &mut needed) => match never {},

@@ -294,7 +294,17 @@ impl Walk<'_> {
             let Some(listing) = &mut listing else {
                 return Ok(Vec::new());
             };
-            batch = listing.next(BATCH_ENTRIES).await?;
+            batch = match listing.next(BATCH_ENTRIES).await {
+                // The listed files are still taken, which can make room for the others.
+                Err(cut @ StorageError::Limit(_)) => {
+                    self.report(format!(
+                        "{folder} has too many entries, so some files cannot be found; have old files removed, or set \
+                         `after` to `delete` or `archive` ({cut})"
+                    ));
+                    return Ok(listing.unusable_names().to_vec());
+                }
+                batch => batch?,
+            };
             if batch.is_empty() {
                 self.findings.snapshot.add(folder, digest);
                 return Ok(listing.unusable_names().to_vec());

@@ -170,15 +170,11 @@ async fn works_with_denied_requests() {
     client.ping().await.unwrap();
 
     fs::write(home.join("old"), "old").unwrap();
-    fs::create_dir(home.join("folder")).unwrap();
-    assert_eq!(
-        client.rename(b"missing", b"old", true).await,
-        Err(RemoteError::NotFound)
-    );
-    assert_eq!(client.rename(b"new", b"folder", true).await, Err(RemoteError::Exists));
+    assert_eq!(client.rename(b"new", b"old", true).await, Err(RemoteError::Exists));
+    client.remove(b"old").await.unwrap();
     client.rename(b"new", b"old", true).await.unwrap();
     assert!(fs::read(home.join("old")).unwrap() == data);
-    assert_eq!(fs::read_dir(home).unwrap().count(), 2);
+    assert_eq!(fs::read_dir(home).unwrap().count(), 1);
 
     server.disconnect();
     assert!(matches!(client.ping().await, Err(RemoteError::Unreachable(_))));

@@ -32,8 +32,11 @@ impl Extension for HostKey {
         } else {
             context.count_expensive()?;
             let pair = match (&input.private_key, algorithm) {
-                (Some(pem), _) => argosy_crypto::host_key::import_host_key(&pem.0)
-                    .map_err(|error| request.invalid("private_key", error))?,
+                (Some(pem), _) => {
+                    let passphrase = input.passphrase.as_ref().map(|passphrase| passphrase.0.as_str());
+                    let imported = argosy_crypto::host_key::import_host_key(&pem.0, passphrase);
+                    imported.map_err(|error| request.invalid("private_key", error))?
+                }
                 (None, Some(algorithm)) => {
                     argosy_crypto::host_key::generate_host_key(algorithm).map_err(Problem::internal)?
                 }

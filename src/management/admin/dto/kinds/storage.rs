@@ -61,7 +61,8 @@ fn new_key_pair(input: &Input, request: &mut Request<'_>, has_key: bool) -> Resu
         }
         (Some(pem), None) => {
             request.context.count_expensive()?;
-            let pair = argosy_crypto::host_key::import_host_key(&pem);
+            let passphrase = input.passphrase.as_ref().map(|passphrase| passphrase.0.as_str());
+            let pair = argosy_crypto::host_key::import_host_key(&pem, passphrase);
             pair.map(Some).map_err(|error| request.invalid("private_key", error))
         }
         (None, Some(Some(algorithm))) if !has_key => {

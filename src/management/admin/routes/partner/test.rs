@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_api::alerts::{Alert, AlertState, Cause};
-use argosy_api::diagnostics::{StorageTest, StorageTestOptions, TestReport};
+use argosy_api::diagnostics::{SourceTest, StorageTest, StorageTestOptions, TestReport};
 use argosy_api::partners::CheckResult::{Failed, Passed, Skipped, Warning};
 use argosy_api::partners::{Check, PartnerTest, TestPartner};
 use argosy_api::{Problem, ProblemCode};
 use argosy_events::party::spawn;
-use argosy_model::catalog::{Kind, Listings, Object, ObjectKey, Partner, Secret, Storage, StoragePath, View};
+use argosy_model::catalog::{
+    AfterDelivery, Kind, Listings, Object, ObjectKey, Partner, Secret, Storage, StoragePath, View,
+};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_partners::alerts::hidden_alert;
@@ -52,6 +54,8 @@ enum FolderUse {
     Mount,
     /// A transfer takes files from it.
     Source,
+    /// A transfer takes files from it, and removes them.
+    EmptiedSource,
     /// A transfer delivers to it, without hidden temporary files. Its owner might process a test file.
     Destination,
     /// A transfer delivers to it, with temporary files that look like the test file.
@@ -189,7 +193,10 @@ fn storages(view: &View, partner: &Name, scopes: &Scopes, scope: &Scope) -> BTre
         let source = &transfer.spec.source;
         add(
             StoragePath::new(&source.storage, &source.fixed_path()),
-            FolderUse::Source,
+            match transfer.spec.after {
+                AfterDelivery::Delete => FolderUse::EmptiedSource,
+                _ => FolderUse::Source,
+            },
             is_own,
         );
         for destination in &transfer.spec.destinations {
@@ -318,8 +325,11 @@ impl Tester {
         let mut checks = Vec::new();
         if may_test {
             // On a storage of ours, the file is written where no account or transfer sees it.
-            let write = (may_write && !is_theirs).then(VirtualPath::root);
-            let check = self.connect(storage, write, &subject).await;
+            let options = StorageTestOptions {
+                write: may_write && !is_theirs,
+                ..StorageTestOptions::default()
+            };
+            let check = self.connect(storage, options, &subject).await;
             if check.result == Failed {
                 return vec![check];
             }
@@ -334,6 +344,11 @@ impl Tester {
             if is_theirs && may_write && is_usable && *usage >= FolderUse::Destination {
                 checks.push(self.write(storage, path, *usage).await);
             }
+            let is_source = matches!(usage, FolderUse::Source | FolderUse::EmptiedSource);
+            if is_source && is_remote && may_test && is_usable && has_folders(&storage.spec) {
+                let tests_deletion = may_write && *usage == FolderUse::EmptiedSource;
+                checks.push(self.take(storage, path, tests_deletion).await);
+            }
         }
         if folders.len() > MAX_FOLDERS {
             let detail = format!("only {MAX_FOLDERS} of {} folders in {key} were tested", folders.len());
@@ -342,13 +357,34 @@ impl Tester {
         checks
     }
 
+    /// Checks that a transfer can take the files of a remote folder.
+    async fn take(&self, storage: &Arc<Object<Storage>>, path: &VirtualPath, tests_deletion: bool) -> Check {
+        let options = StorageTestOptions {
+            write: tests_deletion,
+            folder: path.clone(),
+            source: Some(if tests_deletion {
+                SourceTest::Deletion
+            } else {
+                SourceTest::Listing
+            }),
+            ..StorageTestOptions::default()
+        };
+        let subject = format!("taking files from {}:{path}", storage.name);
+        self.connect(storage, options, &subject).await
+    }
+
     /// Writes and removes a test file, if the partner already has to ignore such files in that folder.
     async fn write(&self, storage: &Arc<Object<Storage>>, path: &VirtualPath, usage: FolderUse) -> Check {
         let name = &storage.name;
         let hides_files = storage.spec.remote().is_some_and(|remote| remote.rename && remote.stat);
         if hides_files && has_folders(&storage.spec) && usage == FolderUse::HiddenDestination {
             let subject = format!("writing and removing a test file in {name}:{path}");
-            return self.connect(storage, Some(path.clone()), &subject).await;
+            let options = StorageTestOptions {
+                write: true,
+                folder: path.clone(),
+                ..StorageTestOptions::default()
+            };
+            return self.connect(storage, options, &subject).await;
         }
         let message = Message::hinted(
             format!("no test file was written to {name}:{path}, because the partner might take it for a delivery"),
@@ -357,8 +393,8 @@ impl Tester {
         Check::new(&ObjectKey::new(Kind::Storage, name), Skipped, message)
     }
 
-    /// Runs the test of a storage, with a test file in the folder `write`.
-    async fn connect(&self, storage: &Arc<Object<Storage>>, write: Option<VirtualPath>, subject: &str) -> Check {
+    /// Runs the test of a storage.
+    async fn connect(&self, storage: &Arc<Object<Storage>>, options: StorageTestOptions, subject: &str) -> Check {
         let key = ObjectKey::new(Kind::Storage, &storage.name);
         let is_enabled = self
             .call
@@ -376,11 +412,6 @@ impl Tester {
         }
         let call = self.call.clone();
         let storage = storage.clone();
-        let options = StorageTestOptions {
-            write: write.is_some(),
-            folder: write.unwrap_or_default(),
-            ..StorageTestOptions::default()
-        };
         // The task outlasts the deadline, so that it still removes its file.
         let task = spawn(async move { run_storage_test(&call, storage, options).await });
         let test = task.await.unwrap_or_else(|_| StorageTest {
@@ -421,7 +452,7 @@ impl Tester {
         Some(match found.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(()) => Check::new(&key, Passed, Message::new(format!("the folder {folder} exists"))),
             Err(error) if error.kind() == ErrorKind::NotFound => match usage {
-                FolderUse::Source if is_remote => {
+                FolderUse::Source | FolderUse::EmptiedSource if is_remote => {
                     let base = match storage.spec.remote().map(|remote| remote.root.as_str()) {
                         None | Some("") => "the login folder or URL".to_owned(),
                         Some(root) => format!("{root} on the server"),
@@ -431,7 +462,9 @@ impl Tester {
                         &format!("the path starts at {base}; correct it, or the `root` of the storage"),
                     )
                 }
-                FolderUse::Source => missing(Warning, "nothing is transferred until it does"),
+                FolderUse::Source | FolderUse::EmptiedSource => {
+                    missing(Warning, "nothing is transferred until it does")
+                }
                 _ if is_remote => missing(Warning, "it is created on first use; confirm it with the partner"),
                 _ => return None,
             },

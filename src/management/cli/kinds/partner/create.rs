@@ -81,6 +81,9 @@ struct CreateArgs {
     /// File with our SSH private key; without this or a password, a key pair is generated
     #[arg(long, value_name = "FILE")]
     server_private_key_file: Option<PathBuf>,
+    /// File with the passphrase of that key
+    #[arg(long, value_name = "FILE", requires = "server_private_key_file")]
+    server_key_passphrase_file: Option<PathBuf>,
     /// File with the CA certificates that verify their server
     #[arg(long, value_name = "FILE")]
     server_ca_file: Option<PathBuf>,
@@ -200,6 +203,7 @@ impl CreateArgs {
             server_user: self.server_user,
             server_password: read_secret(self.server_password_file)?,
             server_private_key: read_secret(self.server_private_key_file)?,
+            server_key_passphrase: read_secret(self.server_key_passphrase_file)?,
             server_ca: self
                 .server_ca_file
                 .as_deref()
@@ -232,7 +236,12 @@ fn name_flag(error: CliError) -> CliError {
         "keys" => "key_file".to_owned(),
         "our_keys" => "our_key_file".to_owned(),
         "allowed_networks" => "allowed_network".to_owned(),
-        "our_password" | "server_password" | "server_private_key" | "server_ca" | "pgp_key" => format!("{path}_file"),
+        "our_password"
+        | "server_password"
+        | "server_private_key"
+        | "server_key_passphrase"
+        | "server_ca"
+        | "pgp_key" => format!("{path}_file"),
         answer if json!(Answers::default()).get(answer).is_some() => answer.to_owned(),
         _ => return error,
     };

@@ -303,6 +303,7 @@ fn read_server(form: &Fields, answers: &mut Answers) -> Result<()> {
 
     if protocol == "sftp" {
         answers.server_private_key = form.trimmed("server_private_key");
+        answers.server_key_passphrase = form.optional("server_key_passphrase");
         answers.host_key = form.trimmed("host_key");
         answers.legacy_algorithms = form.has("legacy_algorithms");
     } else {

@@ -47,6 +47,8 @@ pub(super) struct OutputFiles {
     current: Mutex<Vec<OutputFile>>,
     /// The room for the current output.
     quota: Mutex<Option<QuotaHold>>,
+    /// Why the outcome of the latest write or publication is not known.
+    last_fault: Mutex<Option<String>>,
 }
 
 impl OutputFiles {
@@ -603,6 +605,7 @@ impl Destinations for Attempt<'_> {
         };
         self.yield_slot();
 
+        *self.outputs.last_fault.lock() = written.as_ref().err().map(ToString::to_string);
         let may_arrive = |fault: &Fault| matches!(fault.kind, FaultKind::Unknown | FaultKind::Vanished);
         if written.as_ref().err().is_none_or(may_arrive) {
             self.remember_delivery(route);
@@ -621,6 +624,7 @@ impl Destinations for Attempt<'_> {
 
         let published = self.destination(key, handle.is_marker)?.publish(handle).boxed().await;
         *self.outputs.quota.lock() = None;
+        *self.outputs.last_fault.lock() = published.as_ref().err().map(ToString::to_string);
         self.watch(Dependency::Destination(key.to_owned()), &handle.storage, published)
     }
 
@@ -658,7 +662,12 @@ impl Destinations for Attempt<'_> {
             };
 
             let file = self.describe_output(key, handle);
-            let reason = doubt.flatten().unwrap_or_else(|| reason.to_string());
+            let reason = doubt
+                .flatten()
+                .unwrap_or_else(|| match self.outputs.last_fault.lock().take() {
+                    Some(fault) if handle.is_direct() || handle.sha256.is_some() => format!("{reason}: {fault}"),
+                    _ => reason.to_string(),
+                });
             (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
         }
 

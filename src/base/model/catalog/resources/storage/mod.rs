@@ -292,6 +292,21 @@ impl Storage {
         }
     }
 
+    /// Returns whether the storage is a WebDAV or plain HTTP server.
+    pub fn is_http(&self) -> bool {
+        matches!(self.backend, StorageBackend::Webdav(_) | StorageBackend::Http(_))
+    }
+
+    /// Returns the character set of the names on a remote server, unless that is UTF-8.
+    pub fn name_charset(&self) -> Option<&'static encoding_rs::Encoding> {
+        let label = match &self.backend {
+            StorageBackend::Sftp(sftp) => sftp.name_charset.as_ref()?,
+            StorageBackend::Ftp(ftp) => ftp.name_charset.as_ref()?,
+            _ => return None,
+        };
+        remote::find_charset(label).filter(|charset| *charset != encoding_rs::UTF_8)
+    }
+
     /// Returns the TLS settings of a remote storage, if it uses TLS.
     pub fn remote_tls(&self) -> Option<&ClientTls> {
         match &self.backend {

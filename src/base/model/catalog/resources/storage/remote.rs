@@ -5,6 +5,7 @@ use argosy_util::error::Message;
 use aws_lc_rs::digest::SHA256;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use encoding_rs::Encoding;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -83,7 +84,7 @@ pub struct SftpStorage {
     #[schemars(extend("x-hint" = "The fingerprints (`SHA256:...`) or public keys that the server may present. \
         If you do not have them, choose Test, which shows the server's key."))]
     pub host_keys: Vec<String>,
-    /// The unencrypted private key with which to log in.
+    /// The private key with which to log in.
     // The server learns nothing that it can use, and a generated key cannot be given again.
     #[schemars(extend("x-sent-to" = [], "x-multiline" = true))]
     pub private_key: Option<Secret>,
@@ -92,6 +93,9 @@ pub struct SftpStorage {
     pub public_key: Option<String>,
     /// Also offer CBC ciphers, and key exchanges and MACs with SHA-1, for a server that supports nothing else.
     pub legacy_algorithms: bool,
+    /// The character set of file names on the server, such as `windows-1252` or `shift_jis`. By default, UTF-8.
+    #[schemars(length(min = 1, max = 32), extend("x-since" = 2, "x-label" = "Character set of names"))]
+    pub name_charset: Option<String>,
     /// The settings that all remote storages have.
     #[serde(flatten)]
     pub remote: RemoteSettings,
@@ -118,6 +122,13 @@ pub struct FtpStorage {
     /// records. It damages files that are not text. Implies `ignore_sizes`.
     #[schemars(extend("x-label" = "ASCII mode"))]
     pub ascii: bool,
+    /// The character set of file names on the server, such as `windows-1252` or `shift_jis`. By default, UTF-8.
+    #[schemars(length(min = 1, max = 32), extend("x-since" = 2, "x-label" = "Character set of names"))]
+    pub name_charset: Option<String>,
+    /// Accept a data connection that ends without the `close_notify` of TLS. A download must then have the size that the
+    /// server reports. A listing cannot be verified.
+    #[schemars(extend("x-since" = 2, "x-label" = "Allow a missing close_notify"))]
+    pub allow_missing_close_notify: bool,
     /// The CAs that verify the server, and a client certificate.
     pub tls: ClientTls,
     /// The settings that all remote storages have.
@@ -282,8 +293,25 @@ impl SftpStorage {
             );
             return Err(FieldError::new(format_args!("host_keys[{index}]"), reason));
         }
+        check_charset(self.name_charset.as_deref())?;
         self.remote.validate()
     }
+}
+
+/// Returns the character set with this label, if names can be in it.
+pub(super) fn find_charset(label: &str) -> Option<&'static Encoding> {
+    Encoding::for_label(label.as_bytes()).filter(|charset| charset.is_ascii_compatible())
+}
+
+fn check_charset(label: Option<&str>) -> Result<(), FieldError> {
+    if label.is_some_and(|label| find_charset(label).is_none()) {
+        let reason = Message::hinted(
+            "is not a known character set",
+            "use a name such as `windows-1252`, `windows-1250`, `iso-8859-15`, `shift_jis`, `euc-kr`, `gbk` or `big5`",
+        );
+        return Err(FieldError::new("name_charset", reason));
+    }
+    Ok(())
 }
 
 /// Returns the fingerprint of a pin, which is a fingerprint or `algorithm base64 [comment]`.
@@ -315,6 +343,7 @@ impl FtpStorage {
         if self.security == FtpSecurity::None && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "has no effect with `security: none`"));
         }
+        check_charset(self.name_charset.as_deref())?;
         self.tls.validate().map_err(|error| error.within("tls"))?;
         self.remote.validate()
     }

@@ -1,0 +1,114 @@
+//! Servers that refuse something or leave it out, and what a transfer and `partner test` say about that.
+
+use std::fs;
+
+use argosy_remote::testing::ftp::{FtpServer, Program};
+use argosy_remote::testing::sftp::Sshd;
+use argosy_remote::testing::smb::Samba;
+use argosy_storage::testing::{Fault, Relay};
+use serde_json::{Value, json};
+
+use super::{Fixture, await_file, await_names, names, put_object, search, sftp_storage, smb_storage};
+use crate::support::{Cluster, concurrent_guard};
+
+/// Returns the output of `partner test` for a partner that owns the storage `server` and the transfer of `fixture`.
+fn test_partner(fixture: &mut Fixture<'_>, mut server: Value) -> String {
+    put_object(fixture.cluster, "partners/acme", &json!({}));
+    server["partner"] = "acme".into();
+    put_object(fixture.cluster, "storages/server", &server);
+
+    fixture.put(
+        json!({"partner": "acme", "paused": true, "source": {"storage": "server", "path": "/", "stable_for": "0s"}}),
+    );
+    fixture
+        .cluster
+        .cli(0, &["partner", "test", "acme"], b"")
+        .assert_failed()
+        .combined()
+}
+
+#[test]
+fn refused_put_has_failed_with_its_status() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let server = Relay::start(cluster.nodes[0].socket_addr(0));
+    server.inject(|request| Some(Fault::Status(if request.method == "PUT" { 405 } else { 404 })));
+    let storage = json!({"type": "http", "url": format!("http://{}", server.address())});
+    put_object(&cluster, "storages/server", &storage);
+
+    let mut fixture = Fixture::new(&cluster);
+    fixture.put(json!({"destinations": {"storage": "server", "path": "/"}, "retry": {"max_attempts": 1}}));
+    fixture.upload(0, &[("in/order", b"order")]);
+
+    let status = fixture.await_status(0, |status| status["failed"] == 1);
+    assert_eq!(status["in_doubt"], 0);
+    let event = fixture.await_events("transfer-failed", 1).remove(0).to_string();
+    assert!(event.contains("405 Method Not Allowed"), "{event}");
+}
+
+#[test]
+fn share_that_vetoes_a_leading_dot_is_a_source_and_a_destination() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let server = Samba::start_with("[files]\nveto files = /.*/");
+    put_object(&cluster, "storages/share", &smb_storage(&server));
+    fs::create_dir(server.root().join("out")).unwrap();
+    fs::write(server.root().join("out/order"), "order").unwrap();
+
+    let mut fixture = Fixture::new(&cluster);
+    fixture.put(json!({
+        "source": {"storage": "share", "path": "/out", "stable_for": "0s"},
+        "destinations": {"storage": "share", "path": "/in"},
+    }));
+    await_file(&server.root().join("in/order"), b"order");
+    await_names(&server.root().join("out"), &[]);
+
+    let report = cluster
+        .cli(0, &["storage", "test", "share", "--write"], b"")
+        .assert_ok()
+        .stdout;
+    assert!(report.contains("refuses a leading dot"), "{report}");
+    assert_eq!(names(&server.root()), ["in", "out"]);
+    assert_eq!(
+        search(&cluster, "--type transfer-retrying --type transfer-blocked"),
+        [] as [Value; 0]
+    );
+}
+
+#[test]
+fn listing_that_is_cut_short_is_reported_and_its_files_are_taken() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let server = FtpServer::start_with(Program::PureFtpd, false, "--limitrecursion 12:5 --peruserlimits 1:1");
+    let files = Vec::from_iter((10..35).map(|number| number.to_string()));
+    for name in &files {
+        fs::write(server.files().join(name), name).unwrap();
+    }
+
+    let mut fixture = Fixture::new(&cluster);
+    let storage = json!({
+        "type": "ftp", "host": "127.0.0.1", "port": server.port, "security": "none", "root": "/files",
+        "username": "partner", "password": "secret",
+    });
+    let report = test_partner(&mut fixture, storage);
+    assert!(report.contains("226 Output truncated"), "{report}");
+
+    fixture.put(json!({"paused": false, "after": "keep", "trigger": {"interval": "1s"}, "retry": {"delay": "100ms"}}));
+    fixture.await_status(0, |status| status.to_string().contains("226 Output truncated"));
+    let event = fixture.await_events("transfer-blocked", 1).remove(0).to_string();
+    assert!(event.contains("some files cannot be found"), "{event}");
+
+    fixture.put(json!({"after": "delete"}));
+    await_names(&fixture.path("out"), &Vec::from_iter(files.iter().map(String::as_str)));
+}
+
+#[test]
+fn partner_test_finds_that_a_source_refuses_deletions() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
+    server.configure("", &["open", "remove"]);
+
+    let report = test_partner(&mut Fixture::new(&cluster), sftp_storage(&server));
+    assert!(report.contains("failed to delete a file"), "{report}");
+}
