@@ -94,6 +94,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs ssh-keygen"]
     fn key_with_a_passphrase_is_imported_in_each_format() {
         for options in ["-t ed25519 -a 2", "-t rsa -b 2048 -m PEM", "-t ecdsa -m PKCS8"] {
             let file = generate(options);
