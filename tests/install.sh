@@ -207,7 +207,7 @@ install_full_tools() {
         install_server c-icap c-icap libc-icap-mod-virus-scan &&
         install_packages libhiredis0.14 libidn2-0 libmemcached11 libmemcachedutil2 libpcre2-posix3 &&
         extract_packages proftpd proftpd-core proftpd-mod-crypto &&
-        install_packages davfs2 dbus-daemon filezilla fuse3 gvfs-backends libglib2.0-bin nftables prometheus sshfs xdotool xfsprogs xvfb &&
+        install_packages davfs2 dbus-daemon filezilla firefox-esr fuse3 gvfs-backends libglib2.0-bin nftables prometheus sshfs xdotool xfsprogs xvfb &&
         install_packages apache2-bin microsocks python3-boto3 restic tinyproxy-bin && install_conda_tool seaweedfs seaweedfs=4.18 &&
         install_conda_tool vault vault=2.0.1 && install_openapi_tools &&
         install_server "glusterd glustereventsd nfs-server rpcbind" e2fsprogs glusterfs-server kmod nfs-kernel-server user-mode-linux &&

@@ -56,6 +56,7 @@ pub struct Components {
     /// Why the file that this node applies by itself could not be applied.
     pub apply_failure: watch::Sender<Option<String>>,
     pub node: NodeHandle,
+    pub service_address: std::net::IpAddr,
     pub clocks: Clocks,
     pub drain: Arc<NodeDrain>,
     pub enforced: watch::Receiver<EnforcementStatus>,
@@ -188,6 +189,7 @@ impl Components {
         })?;
         Ok(Self {
             apply_failure: watch::Sender::default(),
+            service_address: config.service_address,
             clocks: local.clocks,
             drain: local.drain,
             enforced: local.enforced,

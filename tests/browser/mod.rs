@@ -5,6 +5,7 @@
 mod actions;
 mod archive;
 mod credentials;
+mod firefox;
 pub(super) mod fixture;
 mod keyboard;
 mod permissions;

@@ -25,11 +25,36 @@ fn partner_sees_its_outbox_and_that_an_upload_was_received() {
 
         fixture.sign_in();
         fixture.browser.set_download_dir(local.path());
-        fixture.browser.click(".waiting a[download]");
+        // After the end of its session, the page saves no sign-in page under the name of the invoice.
+        fixture.browser.command("Network.clearBrowserCookies", json!({}));
+        fixture.browser.click(".waiting a[data-file]");
+        fixture.browser.wait_until(
+            "/sign(ed)? (in|out)/i.test(document.querySelector('.toast, main.standalone, dialog')?.innerText)",
+        );
+        assert_eq!(std::fs::read_dir(local.path()).unwrap().count(), 0);
+
+        fixture.sign_in();
+        audit_layouts(&mut fixture.browser, "partner-waiting");
+        fixture.browser.click(".waiting a[data-file]");
         let downloaded = eventually("the invoice is downloaded", limits::RESPONSE, || {
             std::fs::read(local.path().join("invoice.pdf")).map_err(|error| error.to_string())
         });
         assert_eq!(downloaded, b"invoice");
+
+        eventually("the invoice no longer waits", limits::LINE, || {
+            fixture.refresh();
+            let waiting = fixture
+                .browser
+                .evaluate("document.querySelector('.waiting')?.innerText ?? null");
+            waiting.is_null().then_some(()).ok_or(waiting.to_string())
+        });
+        let files = shared
+            .api(0)
+            .get(&format!("/api/v1/files?partner={name}"))
+            .assert_ok()
+            .json();
+        let file = &files["files"][0];
+        assert_eq!([&file["name"], &file["state"]], ["invoice.pdf", "collected"], "{files}");
 
         let is_received = r"/order.csv\s+Received/.test(document.querySelector('main').innerText)";
         let order = local.path().join("order.csv");

@@ -96,3 +96,39 @@ fn upload_resumes_after_a_reload_only_with_the_same_content() {
     assert_eq!(fixture.browser.evaluate(listed), 0);
     assert_eq!(fixture.browser.page_errors(), [""; 0]);
 }
+
+#[test]
+#[ignore = "full: slow browser test"]
+fn interrupted_folder_names_its_missing_files_and_uploads_only_those() {
+    let shared = shared_cluster();
+    let mut fixture = BrowserFixture::new(&shared, "https", 0);
+    fixture.sign_in();
+    let local = crate::support::temp_dir();
+    let folder = local.path().join("batch");
+    std::fs::create_dir(&folder).unwrap();
+    for number in 10..30 {
+        std::fs::write(folder.join(format!("{number}.txt")), number.to_string()).unwrap();
+    }
+
+    // The server gets no file from 25 on.
+    fixture.browser.evaluate(
+        r"{
+            const open = XMLHttpRequest.prototype.open;
+            XMLHttpRequest.prototype.open = function (method, url) {
+                return open.call(this, /2[5-9][.]txt/.test(url) ? 'TRACK-NOT' : method, url);
+            };
+        }",
+    );
+    fixture.browser.pick_files("[data-action=upload-folder]", &[&folder]);
+    fixture.wait_for_upload_status("Upload incomplete: 15 of 20");
+
+    fixture.refresh();
+    let summary = "document.querySelector('#missing-files summary')?.innerText === '5 files were not uploaded'";
+    fixture.browser.wait_until(summary);
+    super::visual::audit_layouts(&mut fixture.browser, "missing-files");
+
+    fixture.browser.pick_files("#missing-files button", &[&folder]);
+    fixture.wait_for_upload_status("Uploaded: 5 of 5");
+    fixture.browser.wait_until("!document.querySelector('#missing-files')");
+    crate::support::tree::assert_same_tree(&folder, &fixture.account.home.join("batch"), "the folder");
+}

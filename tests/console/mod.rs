@@ -26,6 +26,7 @@ mod partner_list;
 mod partners;
 mod resources;
 mod review;
+mod statements;
 mod tenants;
 
 // Signing in and search.

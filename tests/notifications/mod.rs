@@ -6,6 +6,7 @@ mod email;
 mod links;
 mod operators;
 mod reports;
+mod sent_files;
 mod shares;
 mod webhook;
 

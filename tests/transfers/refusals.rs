@@ -112,3 +112,53 @@ fn partner_test_finds_that_a_source_refuses_deletions() {
     let report = test_partner(&mut Fixture::new(&cluster), sftp_storage(&server));
     assert!(report.contains("failed to delete a file"), "{report}");
 }
+
+#[test]
+fn kept_files_are_not_delivered_again_when_the_server_gets_a_character_set() {
+    use std::os::unix::ffi::OsStrExt;
+
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
+    let write = |name: &[u8]| fs::write(server.home().join(std::ffi::OsStr::from_bytes(name)), name).unwrap();
+    write(b"M\xfcller");
+    put_object(&cluster, "storages/server", &sftp_storage(&server));
+
+    let mut fixture = Fixture::new(&cluster);
+    let source = json!({"storage": "server", "path": "/", "stable_for": "0s"});
+    fixture.put(json!({"source": source, "after": "keep", "trigger": {"interval": "200ms"}}));
+    fixture.await_events("transfer-completed", 1);
+
+    let set = ["storage", "set", "server", "--name-charset", "windows-1252", "--wait"];
+    cluster.cli(0, &set, b"").assert_ok();
+    for (name, converted) in [(b"M\xe4rz".as_slice(), "März"), (b"Gr\xf6\xdfe", "Größe")] {
+        write(name);
+        await_file(&fixture.path("out").join(converted), name);
+    }
+    assert_eq!(fs::read_dir(fixture.path("out")).unwrap().count(), 3);
+}
+
+#[test]
+fn private_key_with_a_passphrase_logs_in() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
+    let key = cluster.path("key");
+    let mut generate = crate::support::process::command("ssh-keygen");
+    generate.args(["-q", "-N", "a phrase", "-f"]).arg(&key);
+    crate::support::process::run(generate, b"").assert_ok();
+    server.authorize(&fs::read_to_string(key.with_extension("pub")).unwrap());
+
+    let line = format!(
+        "storage create server --type sftp --host 127.0.0.1 --port {} --username {} --host-key {} \
+         --private-key-file {} --passphrase-file -",
+        server.address.port(),
+        Sshd::USER,
+        server.fingerprint("ed25519"),
+        key.display()
+    );
+    cluster
+        .cli(0, &Vec::from_iter(line.split(' ')), b"a phrase")
+        .assert_ok();
+    cluster.cli(0, &["storage", "test", "server"], b"").assert_ok();
+}

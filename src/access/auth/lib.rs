@@ -64,8 +64,8 @@ use parking_lot::Mutex;
 pub use password::hash_password;
 use password_cache::PasswordCache;
 pub use password_change::{
-    AccountWriteError, AccountWriter, CredentialChange, PasswordChangeContext, PasswordChangeError, PasswordChoice,
-    PasswordOutcome,
+    AccountWriteError, AccountWriter, CredentialChange, OtherAccess, PasswordChangeContext, PasswordChangeError,
+    PasswordChoice, PasswordOutcome, describe_effects,
 };
 pub use password_formats::{HashImportError, import_hash};
 use pool::{HashPool, VerifyResult};

@@ -357,11 +357,17 @@ impl Authenticator {
     }
 
     /// Sets the credentials in `input` and uses the link up. Sessions that used the old password end on every node,
-    /// and the keys, tokens and share links that the account has created are revoked with it.
+    /// and the keys, tokens and share links that the account has created are revoked with it. If there was an old password,
+    /// returns the sentences that say so.
     ///
     /// # Errors
     /// Returns [`SelfServiceError::NotFound`] if the account has changed since the link was opened.
-    pub async fn use_link(&self, link: &Link, input: LinkInput, client: &LinkClient) -> Result<(), SelfServiceError> {
+    pub async fn use_link(
+        &self,
+        link: &Link,
+        input: LinkInput,
+        client: &LinkClient,
+    ) -> Result<Option<String>, SelfServiceError> {
         let account = &link.account;
         let sets_password = link.offers_password() && !input.password.is_empty();
         let adds_key = link.offers_key() && !input.key.trim().is_empty();
@@ -453,13 +459,16 @@ impl Authenticator {
                 .after_change(previous, now, policy.history_count);
         }
 
-        let notice = if link.is_invitation {
-            OwnerNotice::InvitationAccepted
-        } else {
-            OwnerNotice::PasswordReset
+        let replaces_password = sets_password && account.spec.password.is_some();
+        let effects = replaces_password
+            .then(|| self.password_effects(&self.inner.node.view(), &account.name, &change.spec, false));
+        let notice = match &effects {
+            Some(effects) => OwnerNotice::PasswordReset(effects.clone()),
+            None => OwnerNotice::InvitationAccepted,
         };
         self.write_change(change, Some(&notice))
             .await
+            .map(|()| effects)
             .map_err(|error| match error {
                 AccountWriteError::Stale => {
                     SelfServiceError::NotFound(Message::hinted("The account has just changed", "open the link again"))

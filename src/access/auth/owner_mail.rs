@@ -11,6 +11,7 @@ use argosy_model::ids::Name;
 use argosy_util::task::spawn;
 
 use crate::links::{AccountMail, AccountMailer};
+use crate::password_change::{OtherAccess, describe_effects};
 use crate::{AccountWriteError, Authenticator, CredentialChange};
 
 /// What has happened to an account.
@@ -19,8 +20,9 @@ pub(crate) enum OwnerNotice {
     KeyAdded(String),
     TokenCreated(Name),
     SecondFactorEnrolled,
-    PasswordChanged,
-    PasswordReset,
+    /// Each has the sentences about its effects.
+    PasswordChanged(String),
+    PasswordReset(String),
     InvitationAccepted,
 }
 
@@ -33,13 +35,17 @@ impl OwnerNotice {
             Self::KeyAdded(_) => "An SSH key was added to your account",
             Self::TokenCreated(_) => "A token was created for your account",
             Self::SecondFactorEnrolled => "An authenticator app was set up for your account",
-            Self::PasswordChanged => "Your password was changed",
-            Self::PasswordReset => "Your password was reset",
+            Self::PasswordChanged(_) => "Your password was changed",
+            Self::PasswordReset(_) => "Your password was reset",
             Self::InvitationAccepted => "Your account was set up",
         };
         let detail = match self {
             Self::KeyAdded(fingerprint) => format!("Key: {fingerprint}\n"),
             Self::TokenCreated(token) => format!("Token: {token}\n"),
+            _ => String::new(),
+        };
+        let effects = match self {
+            Self::PasswordChanged(effects) | Self::PasswordReset(effects) => format!(" {effects}"),
             _ => String::new(),
         };
         let origin = client.map_or("an administrator".to_owned(), |address| address.to_string());
@@ -49,7 +55,7 @@ impl OwnerNotice {
             to,
             subject: subject.to_owned(),
             body: format!(
-                "{subject}.\n\n\
+                "{subject}.{effects}\n\n\
                  File transfer account: {name}\n{detail}Requested by: {origin}\n\n\
                  If you did not expect this, contact your administrator now.\n"
             ),
@@ -100,8 +106,16 @@ impl Authenticator {
             .map_err(|error| AccountWriteError::Unknown(error.to_string()))?
     }
 
+    /// Describes what ends if the account `name` of `view` gets another password, with the spec `new`.
+    pub(crate) fn password_effects(&self, view: &View, name: &Name, new: &Account, keeps_links: bool) -> String {
+        let before = OtherAccess::of(view, name, self.inner.node.clock.now());
+        let remaining = OtherAccess::new(new, if keeps_links { before.links } else { 0 });
+        describe_effects(before.without(remaining), remaining)
+    }
+
     /// Notifies the owners of the accounts whose password an administrator has replaced or removed with `transaction`.
     pub fn report_resets(&self, before: &View, transaction: &Transaction) {
+        let losing_links = before.accounts_losing_links(transaction);
         let mut mails = Vec::new();
         for (name, spec) in &transaction.puts {
             if let Spec::Account(new) = spec
@@ -111,7 +125,9 @@ impl Authenticator {
                     .get(name)
                     .is_some_and(|old| new.ends_password_of(&old.spec))
             {
-                mails.extend(OwnerNotice::PasswordReset.to_mail(name, new, None));
+                let keeps_links = !losing_links.contains(&name);
+                let notice = OwnerNotice::PasswordReset(self.password_effects(before, name, new, keeps_links));
+                mails.extend(notice.to_mail(name, new, None));
             }
         }
 

@@ -45,7 +45,9 @@ pub enum HostKeyImportError {
     #[error("cannot be decrypted: the passphrase is wrong, or the cipher is not supported")]
     #[hint("check the passphrase, or remove it with `ssh-keygen -p`")]
     Undecryptable,
-    #[error("needs too much time or memory to derive its key from the passphrase")]
+    #[error(
+        "uses a cipher that is not supported, or needs too much time or memory to derive its key from the passphrase"
+    )]
     #[hint("remove the passphrase with `ssh-keygen -p`")]
     TooCostly,
     #[error("is not a private key in PEM format (OpenSSH, PKCS#8 or PKCS#1)")]

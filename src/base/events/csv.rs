@@ -13,6 +13,11 @@ pub fn header() -> String {
     format!("{COLUMNS},details")
 }
 
+/// Formats a row that is no data, but a statement about the rows under `header`.
+pub fn statement_row(header: &str, text: &str) -> String {
+    cell(&format!("# {text}")) + &",".repeat(header.matches(',').count())
+}
+
 /// Formats an event. Control characters become U+FFFD, and a spreadsheet evaluates no cell as a formula.
 pub fn row(mut event: Map<String, Value>) -> String {
     event.retain(|name, value| !value.is_null() && !OMITTED.contains(&name.as_str()));

@@ -116,7 +116,7 @@ flattened! {
         verb, account, peer, service, protocol, session, bytes, duration_us, outcome, path, target, details
     }
     FileDetails {
-        gateway, tracking, pending, after_download, copied, provider, share, groups, storage, storage_path,
+        gateway, tracking, pending, after_download, copied, found, provider, share, groups, storage, storage_path,
         target_storage, target_storage_path, size, sha256, via, source, scanner, threat, quarantine_path, accepted
     }
     AdminRequest { requester, outcome }

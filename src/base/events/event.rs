@@ -1390,6 +1390,8 @@ events! {
     TransferSkipped {
         #[serde(flatten)]
         file: TransferredFile,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        skipped_by: Option<String>,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },

@@ -140,6 +140,9 @@ pub struct FileDetails {
     /// Whether an upload is a copy of a tracked file, which the server has made.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub copied: bool,
+    /// Whether a downloaded file has come from another program, so that this is the first event about it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub found: bool,
     /// The identity provider of an external user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<Name>,

@@ -851,7 +851,7 @@ let reason = || "x".repeat(100_000);
     vec![
         (270, "transfer-delivered", Event::TransferDelivered { file: file() }),
         (271, "transfer-completed", Event::TransferCompleted { file: file(), action: SourceAction::Kept }),
-        (272, "transfer-skipped", Event::TransferSkipped { file: file(), reason: reason() }),
+        (272, "transfer-skipped", Event::TransferSkipped { file: file(), skipped_by: None, reason: reason() }),
         (273, "transfer-retrying", Event::TransferRetrying { file: file(), attempts: 1, retry_at: time, reason: reason() }),
         (274, "transfer-failed", Event::TransferFailed { file: file(), attempts: 1, reason: reason() }),
         (275, "transfer-in-doubt", Event::TransferInDoubt { file: file(), action: InDoubtRule::Hold, reason: reason() }),

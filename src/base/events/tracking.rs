@@ -292,6 +292,9 @@ pub struct TrackedFile {
     /// The administrators who have renamed or moved it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub renamed_by: Vec<String>,
+    /// The administrator who has last asked to send it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resent_by: Option<String>,
 }
 
 /// Which way a file goes.
@@ -369,6 +372,9 @@ pub struct Delivery {
     pub delivered_at: Option<UnixMillis>,
     /// When an administrator last had it sent again.
     pub resent_at: Option<UnixMillis>,
+    /// When that resend was given up. The state and its time are then those of the first delivery.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resend_given_up_at: Option<UnixMillis>,
     /// The last file that was published there.
     pub target: Option<StoragePath>,
     /// What the transfer took from its source. It differs from what arrived if an earlier transfer has steps.

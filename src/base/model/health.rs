@@ -256,6 +256,9 @@ pub struct Explanation {
     /// What can be done, the most likely remedy first.
     #[serde(deserialize_with = "known_remedies")]
     pub remedies: Vec<Remedy>,
+    /// The tracking IDs of the held files that the caller may have sent. Another administrator must release those.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub own_files: Vec<String>,
 }
 
 /// Leaves out the remedies for kinds of a later release, which this one could not offer.

@@ -51,9 +51,9 @@ impl LimitedConnector {
         credential: &CredentialId,
         observer: &Observer,
     ) -> Result<Box<dyn Client>, RemoteError> {
-        let pool = self.pool.get().and_then(Weak::upgrade);
-        let Some(pool) = pool.filter(|_| !self.storage.spec.is_http()) else {
-            return self.inner.connect(observer).await;
+        let pool = match self.pool.get().and_then(Weak::upgrade) {
+            Some(pool) if !self.storage.spec.is_http() => pool,
+            _ => return self.inner.connect(observer).await,
         };
         let sessions = &self.logins.sessions;
         sessions.register(credential.clone(), Arc::<Pool>::downgrade(&pool));
@@ -71,6 +71,8 @@ impl LimitedConnector {
             Err(error @ (RemoteError::LoginRefused(_) | RemoteError::LoginFailed(_) | RemoteError::Deferred(_))) => {
                 error
             }
+            // Some servers just close a second connection. A transfer tries again, but a test has only this attempt.
+            Err(error @ RemoteError::Unreachable(_)) if matches!(self.initiator, Initiator::Test) => error,
             result => return result,
         };
         let has_own_session = sessions.end(credential).await != OpenSessions::None;

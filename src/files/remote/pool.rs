@@ -55,6 +55,8 @@ struct State {
     is_expiring: bool,
     /// Whether the last attempt to connect succeeded.
     is_working: bool,
+    /// Whether the server has accepted a login while we had another session.
+    allows_parallel: bool,
     /// The last failure to connect, which is returned until the given time.
     failure: Option<(RemoteError, Instant)>,
     /// When the server was found to allow only one session.
@@ -229,7 +231,8 @@ impl Pool {
             {
                 return Err(error.clone());
             }
-            (!state.is_working).then_some(turn)
+            // Logins that a limit on sessions refuses can count as wrong passwords.
+            (!state.is_working || !state.allows_parallel).then_some(turn)
         };
 
         let result = self.connector.connect(&self.observer).await;
@@ -246,6 +249,7 @@ impl Pool {
         let client = Arc::from(result?);
         state.open.retain(|other| other.strong_count() > 0);
         state.must_yield &= !state.open.is_empty();
+        state.allows_parallel |= !state.open.is_empty();
         state.open.push(Arc::downgrade(&client));
         Ok(client)
     }

@@ -52,6 +52,7 @@ pub fn explain(view: &View, id: &str, alert: &Alert, files: Files<'_>) -> Explan
         next_at,
         detail: has_detail.then(|| alert.detail.to_string()),
         remedies: wording.remedies(),
+        own_files: Vec::new(),
     }
 }
 

@@ -136,7 +136,7 @@ pub fn produce(
         let partner = request.filter.partner.as_deref();
         report
             .notes
-            .extend(partner.map(|partner| format!("Only the partner {partner}.")));
+            .extend(partner.map(|partner| format!("Only what belongs to the partner {partner}.")));
         let partner = partner.map(|partner| PartnerFilter::new(partner, &view));
 
         let summary = Summary::new(name, &period, &view.settings().time_zone, request.now);
@@ -605,7 +605,7 @@ impl Builder {
 
         let view = self.request.view.clone();
         let selection = self.selection();
-        for user in selection.users(&view) {
+        for user in selection.users(&view).chain(selection.links(&view, self.request.now)) {
             let account = &user.account.spec;
             for permission in user.permissions(&view) {
                 self.push(json!([
@@ -638,7 +638,8 @@ impl Builder {
             "storage folder account path permissions exceptions from until",
             ACCESS_NOTE,
         );
-        let note = "From and until are within the period. A disabled or expired account has no access.";
+        let note = "From and until are within the period. A disabled or expired account has no access. \
+            Share links are not listed; each stays within the permissions of its account.";
         self.report.notes.push(note.to_owned());
 
         for Span {

@@ -69,6 +69,8 @@ pub struct AuditDeps {
 pub struct AdminApiDeps {
     /// This node.
     pub node: NodeHandle,
+    /// The address on which its services listen by default.
+    pub service_address: std::net::IpAddr,
     /// Registry of this node's sessions.
     pub registry: Arc<Registry>,
     /// The audit log. Only tests have none.
@@ -98,6 +100,7 @@ pub struct AdminApiDeps {
 /// The admin API of a node.
 pub struct AdminApi {
     pub(crate) node: NodeHandle,
+    service_address: std::net::IpAddr,
     pub(crate) registry: Arc<Registry>,
     audit: Option<AuditDeps>,
     pub(crate) handlers: Option<Arc<Engine>>,
@@ -115,6 +118,7 @@ pub struct AdminApi {
     tokens: security::authn::TokenIndex,
     pub(crate) token_throttle: TokenThrottle,
     access_log: security::access_log::AccessLog,
+    operator_tests: routes::alerts::OperatorTests,
     pub(crate) doctor_permits: SharedLimit,
     pub(crate) hash_permits: SharedLimit,
     pub(crate) large_change_permits: SharedLimit,
@@ -130,6 +134,7 @@ impl AdminApi {
     pub fn new(deps: AdminApiDeps) -> Arc<Self> {
         Arc::new(Self {
             node: deps.node,
+            service_address: deps.service_address,
             registry: deps.registry,
             audit: deps.audit,
             handlers: deps.handlers,
@@ -147,6 +152,7 @@ impl AdminApi {
             tokens: security::authn::TokenIndex::default(),
             token_throttle: TokenThrottle::default(),
             access_log: security::access_log::AccessLog::default(),
+            operator_tests: routes::alerts::OperatorTests::default(),
             doctor_permits: SharedLimit::new(limits::MAX_CONCURRENT_DOCTOR_RUNS, 1),
             hash_permits: SharedLimit::new(limits::MAX_CONCURRENT_HASHES, 1),
             large_change_permits: SharedLimit::new(limits::MAX_CONCURRENT_LARGE_CHANGES, 1),

@@ -7,6 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Response};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, StatusCode, Uri, header};
+use jiff::tz::TimeZone;
 use serde_json::Value;
 
 use crate::cookie;
@@ -25,6 +26,8 @@ pub struct Context {
     pub rights: Rights,
     /// Whether the cluster has tenants. Otherwise no page mentions them.
     pub has_tenants: bool,
+    /// The time zone of the cluster, in which every time is shown and entered.
+    pub zone: TimeZone,
     /// Whether changes need approval.
     pub has_approval: bool,
     /// Whether the administrator has the permission `file_content`.
@@ -55,6 +58,7 @@ impl Context {
             actor: String::new(),
             rights: AdminRole::Viewer.into(),
             has_tenants: false,
+            zone: TimeZone::UTC,
             has_approval: false,
             has_file_content: false,
             waiting_approvals: 0,

@@ -69,8 +69,8 @@ impl Context {
         if self.period_chips("").iter().any(|chip| chip.is_current) {
             return None;
         }
-        let since = crate::html::time(self.query.get("since"));
-        let until = crate::html::time(self.query.get("until"));
+        let since = self.local_time(self.query.get("since"));
+        let until = self.local_time(self.query.get("until"));
         Some(if until.is_empty() {
             format!("Since {since}")
         } else if since.is_empty() {

@@ -90,13 +90,16 @@ pub fn label(identifier: impl Display) -> String {
     capitalize(words.collect::<Vec<_>>().join(" "))
 }
 
-/// Returns a message without the numbers that the standard library adds to system errors. Our own words stay as they are.
+/// Returns a message without the numbers that the standard library adds to system errors, and without the flags in
+/// parentheses, for which a page has controls.
 pub fn prose(message: impl Display) -> String {
     let mut message = message.to_string();
-    while let Some((before, rest)) = message.split_once(" (os error ")
-        && let Some((_, after)) = rest.split_once(')')
-    {
-        message = format!("{before}{after}");
+    for start in [" (os error ", " (`--"] {
+        while let Some((before, rest)) = message.split_once(start)
+            && let Some((_, after)) = rest.split_once(')')
+        {
+            message = format!("{before}{after}");
+        }
     }
     message
 }
@@ -189,6 +192,10 @@ mod tests {
             ),
             (size(1023), "1023\u{a0}B"),
             (size(1536), "1.5\u{a0}KiB"),
+            (
+                prose("replace it (`--replace`), or move it (`--to`)"),
+                "replace it, or move it",
+            ),
             (time("2030-01-02T03:04:05.678+01:00"), "2030-01-02 02:04:05 UTC"),
             (relative_time(in_hours), "in 2 hours"),
         ] {

@@ -23,6 +23,7 @@ mod review;
 mod safeguard;
 mod serve;
 mod tabs;
+mod zone;
 
 pub use serve::router;
 

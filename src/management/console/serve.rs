@@ -119,6 +119,7 @@ async fn run(ctx: &mut Context, pages: Router, forms: &SharedLimit, mut parts: P
             tenants: caller.tenants.map(FromIterator::from_iter),
         };
         ctx.has_tenants = caller.has_tenants;
+        ctx.zone = jiff::tz::TimeZone::get(&caller.time_zone).unwrap_or(jiff::tz::TimeZone::UTC);
         ctx.has_approval = caller.has_approval;
         ctx.has_file_content = caller.file_content;
         ctx.actor = caller.actor;

@@ -186,6 +186,7 @@ fn paths(
         path.extend(our_side::server_address(view, &source).map(|address| format!("put into {address}")));
         path.push(source.to_string());
 
+        path.extend(transfer.require_release.then(|| "held for release".to_owned()));
         path.extend(transfer.batch.zip.as_ref().map(|_| "zip".to_owned()));
         let steps = transfer.steps.iter().chain(&destination.steps);
         path.extend(steps.map(|step| step.type_name().to_owned()));

@@ -166,7 +166,7 @@ impl Report<'_> {
         let has_quota = partner.spec.quota().is_set();
 
         if has_quota && partner.spec.folders.is_empty() {
-            let clause = "its quota limits nothing, because it owns no folder; add one with `--folder`";
+            let clause = "its quota limits nothing, because it owns no folder; add one to its folders (`--folder`)";
             self.findings.warn(Code::QuotaGap, &key, clause);
             return;
         }
@@ -180,7 +180,7 @@ impl Report<'_> {
             let clause = match partner.spec.locations().find(|folder| location.is_within(folder)) {
                 None if has_quota && !home.quota.is_set() => {
                     format!(
-                        "its quota does not cover {location}, the home of account `{name}`; add that with `--folder`"
+                        "its quota does not cover {location}, the home of account `{name}`; add that to its folders (`--folder`)"
                     )
                 }
                 Some(folder) if !has_quota && home.quota.is_set() && folder != location => format!(

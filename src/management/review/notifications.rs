@@ -3,8 +3,9 @@
 use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::actions::{ActionSpec, SyslogTransport};
 use argosy_model::catalog::{
-    BackupSchedule, EventHandler, ExpectedFile, Kind, ReportSchedule, Settings, SmtpSecurity, SmtpServer,
+    BackupSchedule, CronSchedule, EventHandler, ExpectedFile, Kind, ReportSchedule, Settings, SmtpSecurity, SmtpServer,
 };
+use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 
 use crate::findings::{Subject, words};
@@ -47,6 +48,7 @@ impl Report<'_> {
                 scheduled,
                 format!("run by the time in {}", new.time_zone),
             );
+            self.moved_schedules(&old.time_zone, &new.time_zone);
         }
 
         if let Some(limit) = new.max_inactivity
@@ -76,6 +78,30 @@ impl Report<'_> {
         if new.audit.max_size < old.audit.max_size {
             let events = words(format!("the oldest events beyond {}", new.audit.max_size));
             self.say(Code::EventsDeleted, events, "be deleted from the audit log");
+        }
+    }
+
+    /// Says when the deadlines and reports that have no zone of their own are due next, if the cluster's zone changes.
+    fn moved_schedules(&mut self, old_zone: &str, new_zone: &str) {
+        let view = self.after;
+        let deadlines = view
+            .expected_files
+            .values()
+            .filter(|file| file.spec.time_zone.is_none());
+        let deadlines = deadlines.map(|file| (Kind::ExpectedFile, &file.name, &file.spec.cron));
+        let reports = view.report_schedules.values();
+        let reports = reports.map(|report| (Kind::ReportSchedule, &report.name, &report.spec.cron));
+
+        let now = Clock::system().now();
+        for (kind, name, cron) in deadlines.chain(reports) {
+            let next = |zone| {
+                let due = CronSchedule::parse(cron, zone).ok()?.after(now)?;
+                Some(due.to_timestamp().strftime("%R").to_string())
+            };
+            if let Some((old, new)) = next(old_zone).zip(next(new_zone)).filter(|(old, new)| old != new) {
+                let effect = format!("next be due at {new} UTC instead of {old} UTC");
+                self.say(Code::OtherEffect, self.one(kind, name), effect);
+            }
         }
     }
 

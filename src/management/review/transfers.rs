@@ -258,6 +258,13 @@ impl Report<'_> {
             self.say(Code::WorkStops, writers, format!("no longer be able to write to {key}"));
         }
 
+        if old.name_charset().is_some() && old.name_charset() != new.name_charset() {
+            let keeping = self
+                .transfers_where(&|transfer| transfer.source.storage == *name && transfer.after == AfterDelivery::Keep);
+            let predicate = "take the kept files whose names change for new ones, and deliver them again";
+            self.say(Code::WorkStops, keeping, predicate);
+        }
+
         if old.location() != new.location() {
             let predicate = format!("use the new location of {key}, to which no files are moved");
             self.say(Code::WorkStops, self.transfers_using(&key), predicate);

@@ -63,6 +63,7 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
     );
 
     AdminApi::new(AdminApiDeps {
+        service_address: cx.service_address,
         node: cx.node.clone(),
         audit: Some(AuditDeps {
             index: cx.index.clone(),

@@ -1,6 +1,6 @@
 //! Opens, moves and closes ports to match the services in the view.
 //!
-//! Existing sessions continue when a port moves. They are drained when their service is disabled or the node stops.
+//! A port that moves stays open until the new one is, and its sessions continue. They are drained when their service is disabled or the node stops.
 //! A drained node has no open ports.
 
 use std::collections::BTreeMap;
@@ -175,7 +175,7 @@ impl PortReconciler {
         let outdated: Vec<Name> = self
             .open
             .iter()
-            .filter(|(name, port)| desired.get(*name).is_none_or(|desired| !port.matches(desired)))
+            .filter(|(name, port)| !port.may_stay_open(name, &desired))
             .map(|(name, _)| name.clone())
             .collect();
         for name in outdated {
@@ -184,13 +184,13 @@ impl PortReconciler {
 
         for (name, desired) in desired {
             match self.open.get_mut(&name) {
-                Some(port) => {
+                Some(port) if port.matches(&desired) => {
                     if !desired.keys.presented.is_empty() || !desired.kind.is_ssh() {
                         self.failed.remove(&name);
                     }
                     port.set_host_keys(desired.keys);
                 }
-                None => self.open(name, desired).await,
+                _ => self.open(name, desired).await,
             }
         }
 
@@ -293,6 +293,8 @@ impl PortReconciler {
                 });
 
                 self.failed.remove(&name);
+                self.close(&name, "the service was changed").await;
+
                 let port = Port {
                     kind,
                     address,
@@ -301,7 +303,14 @@ impl PortReconciler {
                 };
                 self.open.insert(name, port);
             }
-            Err(error) => self.record_failure(&name, address, error.to_string()),
+            Err(error) => {
+                let mut reason = error.to_string();
+                if let Some(old) = self.open.get(&name) {
+                    old.keys.store(source.load_full());
+                    reason += &format!("; the service stays on {}", old.address);
+                }
+                self.record_failure(&name, address, reason);
+            }
         }
     }
 
@@ -345,6 +354,19 @@ struct DesiredPort {
 impl Port {
     fn matches(&self, desired: &DesiredPort) -> bool {
         self.kind == desired.kind && self.address == desired.address
+    }
+
+    /// Returns whether this port of the service `name` is as desired, or can serve until its successor is open.
+    fn may_stay_open(&self, name: &Name, desired: &BTreeMap<Name, DesiredPort>) -> bool {
+        let Some(own) = desired.get(name) else { return false };
+        let is_wanted = || {
+            desired
+                .values()
+                .any(|other| other.address.port() == self.address.port())
+        };
+
+        // Another protocol or interface may be meant to exclude clients.
+        self.matches(own) || (self.kind == own.kind && self.address.ip() == own.address.ip() && !is_wanted())
     }
 
     /// Presents `keys` to new connections. An empty list keeps the previous keys.
@@ -477,10 +499,20 @@ mod tests {
         opener.in_use.lock().push(address(23));
         let moved = view(&[("sftp", Service::sftp(23, vec![main.clone()]))]);
         let failures = ports.pass(&moved, &keys).await;
-        assert_eq!(failures["service/sftp"], "failed to bind 127.0.0.1:23: address in use");
+        let reason = "failed to bind 127.0.0.1:23: address in use; the service stays on 127.0.0.1:22";
+        assert_eq!(failures["service/sftp"], reason);
+        assert_eq!(addresses(&opener), [address(22)]);
         opener.in_use.lock().clear();
         assert_eq!(ports.pass(&moved, &keys).await, BTreeMap::new());
         assert_eq!(addresses(&opener), [address(23)]);
+
+        // Two services can exchange their ports.
+        for [one, other] in [[23, 24], [24, 23]] {
+            let service = |port| Service::sftp(port, vec![main.clone()]);
+            let both = view(&[("sftp", service(one)), ("other", service(other))]);
+            assert_eq!(ports.pass(&both, &keys).await, BTreeMap::new());
+            assert_eq!(ports.listening()["sftp"], address(one));
+        }
 
         let mut disabled = Service::sftp(23, vec![main]);
         disabled.enabled = false;

@@ -3,6 +3,8 @@
 //!
 //! The protocol servers prompt the client.
 
+mod revoked;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use argosy_session::{Credential, Principal};
 use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
+pub use self::revoked::{OtherAccess, describe_effects};
 use super::limits::MAX_SELF_SERVICE_CHANGES;
 use super::owner_mail::OwnerNotice;
 use super::pool::VerifyResult;
@@ -217,6 +220,7 @@ impl Authenticator {
                 spec.revoke_created(&account.spec);
             }
 
+            let effects = self.password_effects(&view, &account.name, &spec, context.choice.keeps_links);
             let change = CredentialChange {
                 keeps_links: context.choice.keeps_links,
                 account: account.name.clone(),
@@ -227,7 +231,9 @@ impl Authenticator {
                 action: "password-changed",
                 subject: String::new(),
             };
-            let written = self.write_change(change, Some(&OwnerNotice::PasswordChanged)).await;
+            let written = self
+                .write_change(change, Some(&OwnerNotice::PasswordChanged(effects)))
+                .await;
             written.map_err(|error| PasswordChangeError::Unavailable(error.to_string()))?;
 
             Ok(Principal {

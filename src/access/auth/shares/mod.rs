@@ -3,7 +3,7 @@
 //! A holder gets a session of the link's owner, which the link's scope restricts. The owner's current permissions,
 //! restrictions and quotas therefore apply, and the session ends when the link is revoked.
 
-mod downloads;
+mod notices;
 mod recipients;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,9 @@ use argosy_events::{Event, Requester};
 use argosy_model::access::Access;
 use argosy_model::catalog::codec::encoded_len;
 use argosy_model::catalog::limits::{MAX_MESSAGE_CHARS, MAX_SHARE_BYTES};
-use argosy_model::catalog::tables::shares::{FolderContents, Share, ShareOp, SharePolicy, ShareTarget};
+use argosy_model::catalog::tables::shares::{
+    EndedShare, FolderContents, Share, ShareActivity, ShareOp, SharePolicy, ShareTarget,
+};
 use argosy_model::catalog::{
     Account, Object, OperationalOp, Outcome, PasswordHash, Precondition, Rejection, StoragePath, Transaction, View,
     Violation,
@@ -33,8 +35,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-pub use self::recipients::Challenge;
 use self::recipients::MailLimits;
+pub use self::recipients::{Challenge, parse_recipients};
 use crate::limits::{
     DEFAULT_SHARE_LIFETIME, MAX_NEW_SHARES, MAX_PASSWORD_BYTES, MAX_SHARE_MAILS, SELF_SERVICE_TIMEOUT,
     SHARE_COUNT_DELAY,
@@ -57,8 +59,8 @@ pub(crate) struct ShareState {
     uses: Mutex<BTreeMap<Name, u32>>,
     mail: MailLimits,
     /// The first downloads that are being committed.
-    downloads: Mutex<BTreeSet<downloads::Download>>,
-    /// The mails that have told an account of a download.
+    downloads: Mutex<BTreeSet<notices::Download>>,
+    /// The mails that have told an account of a download or an upload.
     notices: HourlyCounts<AccountId>,
 }
 
@@ -123,7 +125,7 @@ pub struct NewShare {
     pub lifetime: Option<TimeSpan>,
     /// The password that the holder must enter.
     pub password: Option<Zeroizing<String>>,
-    /// Maximum number of downloads or uploads.
+    /// Maximum number of uploads, or of downloads of each file.
     pub max_uses: Option<u32>,
     /// Shown on the link's page and in its mail.
     pub message: String,
@@ -157,6 +159,13 @@ pub fn owned_by<'a>(view: &'a View, session: &Session) -> impl Iterator<Item = &
         .shares
         .of_account(&session.principal.id())
         .filter(move |share| share.external.as_ref().map(|identity| &identity.subject) == subject.as_ref())
+}
+
+/// Like [`owned_by`], for the links that have ended.
+pub fn ended_links<'a>(view: &'a View, session: &Session) -> impl Iterator<Item = &'a Arc<EndedShare>> + use<'a> {
+    let subject = session.identity().map(|identity| identity.subject.clone());
+    let ended = view.operational.shares.ended_of(&session.principal.id());
+    ended.filter(move |ended| ended.share.external.as_ref().map(|identity| &identity.subject) == subject.as_ref())
 }
 
 /// Returns the links that `account`, which is that of `session`, may create.
@@ -304,6 +313,7 @@ impl Authenticator {
             max_uses: new.max_uses,
             uses: 0,
             downloaded_at: None,
+            activity: (self.inner.node.feature_level() >= 2).then(ShareActivity::default),
         };
 
         if encoded_len(&share) - encoded_len(&share.contents) > MAX_SHARE_BYTES {
@@ -360,13 +370,17 @@ impl Authenticator {
         Ok(self.commit_share(transaction, Some(event)).await?)
     }
 
-    /// Counts one download or upload. This waits for a quorum only if `share` has a limit.
+    /// Counts one download of `file`, or else an archive or an upload. This waits for a quorum only if `share` has a limit.
     ///
     /// # Errors
     /// Fails if the link has been used up or revoked on any node, or if that is unknown.
-    pub async fn count_share_use(&self, share: &Share) -> Result<(), ShareCommitError> {
+    pub async fn count_share_use(&self, share: &Share, file: Option<&VirtualPath>) -> Result<(), ShareCommitError> {
         if share.max_uses.is_some() {
-            return self.commit_share(only(ShareOp::Use(share.id.clone())), None).await;
+            let operation = match file {
+                Some(path) if share.activity.is_some() => ShareOp::UseFile(share.id.clone(), path.clone()),
+                _ => ShareOp::Use(share.id.clone()),
+            };
+            return self.commit_share(only(operation), None).await;
         }
         let this = self.clone();
         let mut uses = self.inner.shares.uses.lock();

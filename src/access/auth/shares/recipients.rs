@@ -65,6 +65,30 @@ pub struct Challenge {
 /// The code of a challenge for someone who is not a recipient. It is as long as a real one, so the sealed form does not reveal that.
 const NO_CODE: &str = "--------";
 
+/// Returns the addresses in a list as people paste it, such as `"Roe, Rita" <rita@example.org>; bob@example.org`.
+///
+/// What is neither an address nor the name before one is returned as well, so that it is refused.
+pub fn parse_recipients(list: &str) -> Vec<String> {
+    let unquoted = String::from_iter(list.split('"').step_by(2));
+    let mut addresses = Vec::new();
+
+    for entry in unquoted.split([',', ';', '\n', '>']) {
+        match entry.split_once('<') {
+            // A field of one line turns line breaks into spaces, so what looks like a name can be further addresses.
+            Some((name, address)) => {
+                let others = name.split_whitespace().filter(|word| word.contains('@'));
+                addresses.extend(others.chain([address.trim()]).map(str::to_owned));
+            }
+            None => addresses.extend(entry.split_whitespace().map(str::to_owned)),
+        }
+    }
+
+    if !list.matches('"').count().is_multiple_of(2) || (addresses.is_empty() && !list.trim().is_empty()) {
+        return vec![list.to_owned()];
+    }
+    addresses
+}
+
 impl Authenticator {
     /// Checks the recipients of a new link, and counts them towards the owner's limit.
     pub(super) fn admit_recipients(&self, owner: &AccountId, new: &NewShare) -> Result<(), SelfServiceError> {
@@ -273,6 +297,22 @@ impl Authenticator {
 mod tests {
     use super::*;
     use crate::tests::{Fixture, account};
+
+    #[test]
+    fn recipients_are_read_as_people_paste_them() {
+        for (list, expected) in [
+            (" ", &[][..]),
+            ("a@x b@x,c@x;", &["a@x", "b@x", "c@x"]),
+            ("Rita Roe <rita@x>, bob@x", &["rita@x", "bob@x"]),
+            ("\"Roe, Rita\" <rita@x>; \"old@x\" <new@x>", &["rita@x", "new@x"]),
+            ("a@x Bob <b@x>\tCy <c@x>", &["a@x", "b@x", "c@x"]),
+            ("Roe, Rita <rita@x>", &["Roe", "rita@x"]),
+            ("a@x, \"Rita <rita@x>", &["a@x, \"Rita <rita@x>"]),
+            ("\"rita@x\"", &["\"rita@x\""]),
+        ] {
+            assert_eq!(parse_recipients(list), expected, "{list}");
+        }
+    }
 
     #[tokio::test]
     async fn guesses_through_gateways_do_not_block_direct_recipients() {

@@ -114,7 +114,11 @@ impl<'a> Claims<'a> {
 
         // Amazon Cognito sends the flag as a string.
         let flag = sources.filter_map(|source| source.get("email_verified")).next()?;
-        short_text(Some(email)).filter(|_| *flag == true || *flag == "true")
+        if *flag == true || *flag == "true" {
+            short_text(Some(email))
+        } else {
+            None
+        }
     }
 
     /// Returns the other addresses of the user. Entra ID verifies none, and often sends only the sign-in name.

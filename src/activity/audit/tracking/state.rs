@@ -101,6 +101,17 @@ impl Arrival {
         };
 
         if let Event::FileOperation(operation) = event {
+            if operation.details.found {
+                return Some(Self {
+                    partner: None,
+                    ..new(
+                        &operation.path,
+                        operation.details.storage.as_ref(),
+                        operation.details.size?,
+                    )
+                });
+            }
+
             let rejection = match (operation.verb, &operation.outcome) {
                 (FileVerb::Arrived, _) => None,
                 (FileVerb::UploadAborted | FileVerb::OpenFailed, EventOutcome::Failed(code, reason))
@@ -212,6 +223,8 @@ pub(super) struct FileRow {
     renamed: Option<(Stamp, String, Option<ObjectId>)>,
     /// The administrators who have renamed or moved it, each with the tenant of that event.
     renamed_by: BTreeSet<(String, Option<ObjectId>)>,
+    /// The administrator who has last had it sent again, and the tenant of that event.
+    resent_by: Option<(Stamp, String, Option<ObjectId>)>,
     /// The partners to which it belonged when an administrator moved it.
     pub former_owners: BTreeSet<ObjectId>,
     sha256: Option<(Stamp, Hex)>,
@@ -356,6 +369,12 @@ impl FileRow {
             self.renamed_by.insert((request.requester.actor.clone(), tenant));
         }
 
+        if let Event::ResendRequested { request, .. } = &recorded.event
+            && request.outcome == EventOutcome::Success
+        {
+            keep_max(&mut self.resent_by, (stamp, request.requester.actor.clone(), tenant));
+        }
+
         let Event::FileOperation(operation) = &recorded.event else {
             return;
         };
@@ -434,9 +453,15 @@ impl FileRow {
             .iter_mut()
             .filter(|delivery| delivery.state == TrackingState::Delivered)
         {
-            if downloads.iter().any(|download| {
-                Some(&download.location) == delivery.target.as_ref() && Some(download.time) > delivery.resent_at
-            }) {
+            let resent_at = if delivery.resend_given_up_at.is_none() {
+                delivery.resent_at
+            } else {
+                None
+            };
+            if downloads
+                .iter()
+                .any(|download| Some(&download.location) == delivery.target.as_ref() && Some(download.time) > resent_at)
+            {
                 delivery.state = TrackingState::Collected;
             }
         }
@@ -465,6 +490,7 @@ impl FileRow {
         let is_shown = |tenant| viewer.covers(tenant) && !matches!(viewer, Viewer::Sender(_));
         let renamers = self.renamed_by.iter().filter(|(_, tenant)| is_shown(*tenant));
         let renamed_by = BTreeSet::from_iter(renamers.map(|(name, _)| name.clone()));
+        let resender = self.resent_by.as_ref().filter(|(.., tenant)| is_shown(*tenant));
         let entries = self.entries.iter().filter(|entry| viewer.covers(Some(entry.tenant_id)));
         let sha256 = if viewer.covers(arrival.tenant) {
             self.sha256.clone()
@@ -496,6 +522,7 @@ impl FileRow {
             deliveries,
             downloads,
             renamed_by: renamed_by.into_iter().collect(),
+            resent_by: resender.map(|(_, name, _)| name.clone()),
         }))
     }
 }
@@ -666,15 +693,19 @@ impl Pass {
             .iter()
             .filter(|(name, at)| wanted.contains(name) || at.done.is_some() || at.resent.is_some());
         let describe = |(name, at): (&String, &Progress)| {
-            let Report(stamp, state, reason) =
+            let mut report =
                 self.report(at)
                     .unwrap_or(Report(at.resent.unwrap_or(since), TrackingState::Waiting, None));
-            // A resend that was given up does not undo the first delivery.
-            let state = match state {
-                TrackingState::Skipped if at.first.is_some() => TrackingState::Delivered,
-                other => other,
-            };
 
+            // A resend that was given up does not undo the first delivery.
+            let mut resend_given_up_at = None;
+            if let (Report(stamp, TrackingState::Skipped, reason), Some(first)) = (report.clone(), at.first) {
+                let reason = reason.map(|reason| format!("the resend was not delivered: {reason}"));
+                report = Report(first, TrackingState::Delivered, reason);
+                resend_given_up_at = Some(stamp.time());
+            }
+
+            let Report(stamp, state, reason) = report;
             let hold = at.held.as_ref().filter(|(held_at, ..)| *held_at == stamp);
 
             Delivery {
@@ -691,6 +722,7 @@ impl Pass {
                     .or((state == TrackingState::Delivered).then_some(stamp))
                     .map(Stamp::time),
                 resent_at: at.resent.map(Stamp::time),
+                resend_given_up_at,
                 target: at.target.clone().map(|(_, target)| target),
                 source: DeliverySource {
                     location: self.source.clone(),

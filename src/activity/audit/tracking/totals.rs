@@ -10,7 +10,8 @@ use std::sync::Arc;
 use argosy_api::files::{Interval, Totals};
 use argosy_events::partners::PartnerRole;
 use argosy_events::tracking::{TrackedFile, TrackingState};
-use argosy_events::{Event, RecordedEvent};
+use argosy_events::{Event, EventOutcome, RecordedEvent};
+use argosy_model::catalog::tables::change_requests::ADMINISTRATOR_SENDER;
 use argosy_model::catalog::{ObjectId, TenantIds};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -209,6 +210,18 @@ impl Changes {
                 if let Some(partner) = attribution.main_partner() {
                     self.add_for_partner(partner.id, &partner.name, download);
                 }
+            }
+            Event::AdminFileDownloaded { request, file } if request.outcome == EventOutcome::Success => {
+                let administrator = format!("{ADMINISTRATOR_SENDER}{}", request.requester.actor);
+                let download = once(Counter::Downloaded, file.size.unwrap_or_default());
+                self.add_for_source(
+                    Some(&administrator),
+                    None,
+                    Occurrence {
+                        has_partner: false,
+                        ..download
+                    },
+                );
             }
             _ => {}
         }

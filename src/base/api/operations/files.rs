@@ -85,8 +85,9 @@ pub struct TrackingFilter {
 }
 
 /// Returns `files` as CSV (RFC 4180), with a header.
-pub fn to_csv(files: &[TrackedFile]) -> String {
-    let mut text = "id,arrived,direction,partners,sender,name,size,sha256,state,delivered\r\n".to_owned();
+pub fn to_csv(files: &[TrackedFile], gaps: &[String]) -> String {
+    const HEADER: &str = "id,arrived,direction,partners,sender,name,size,sha256,state,delivered";
+    let mut text = format!("{HEADER}\r\n");
     for file in files {
         let cells = [
             file.id.clone(),
@@ -103,6 +104,11 @@ pub fn to_csv(files: &[TrackedFile]) -> String {
             file.delivered_at().map(UnixMillis::to_rfc3339).unwrap_or_default(),
         ];
         text += &cells.map(|cell| argosy_events::csv::cell(&cell)).join(",");
+        text += "\r\n";
+    }
+
+    for gap in gaps {
+        text += &argosy_events::csv::statement_row(HEADER, &format!("Gap: {gap}"));
         text += "\r\n";
     }
     text

@@ -90,6 +90,9 @@ pub struct CallerSummary {
     /// Whether the cluster has tenants.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tenants: bool,
+    /// The IANA time zone of the cluster's settings.
+    #[serde(default)]
+    pub time_zone: String,
     /// Whether changes need approval.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_approval: bool,

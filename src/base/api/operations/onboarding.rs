@@ -120,6 +120,8 @@ pub struct Answers {
     pub pgp_key: Option<String>,
     /// An existing OpenPGP key of ours. By default, one is generated for this partner.
     pub our_pgp_key: Option<Name>,
+    /// Hold each file that we send until an administrator other than its sender releases it.
+    pub require_release: bool,
     /// When files are sent and fetched, as a cron expression. By default, as soon as they appear.
     pub schedule: Option<String>,
     /// When a file is due, as a cron expression: from the partner, or from us if files only go out.
@@ -178,7 +180,9 @@ pub struct Onboarded {
     pub presented_host_key: Option<String>,
     /// In a dry run without `pinned_certificate`, the fingerprint of a certificate that no trusted CA verifies.
     pub presented_certificate: Option<String>,
-    /// The generated password. It is returned only once.
+    /// The new account with which the partner logs in.
+    pub account: Option<Name>,
+    /// Its generated password. It is returned only once.
     pub password: Option<String>,
     /// The invitation. It is returned only once.
     pub invitation: Option<NewInvitation>,

@@ -178,12 +178,8 @@ impl Report {
                 .iter()
                 .map(|row| Vec::from_iter(self.columns.iter().map(|column| cell(row.get(column)))).join(",")),
         );
-        let padding = ",".repeat(self.columns.len().saturating_sub(1));
-        lines.extend(
-            self.statements()
-                .iter()
-                .map(|line| csv::cell(&format!("# {line}")) + &padding),
-        );
+        let header = self.columns.join(",");
+        lines.extend(self.statements().iter().map(|line| csv::statement_row(&header, line)));
         lines.join("\r\n") + "\r\n"
     }
 

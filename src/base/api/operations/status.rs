@@ -309,6 +309,11 @@ pub struct NodeStatus {
     pub unreachable: Option<String>,
 }
 
+impl NodeStatus {
+    /// What to do about a node that is unreachable.
+    pub const UNREACHABLE_FIX: &str = "start the node and check its peer port, or replace it";
+}
+
 /// What a reachable member reports.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct NodeReport {

@@ -223,6 +223,8 @@ pub enum TransferCommand {
         action: FileAction,
         /// The source files. If empty, all files to which [`FileAction::applies_to_all`] applies.
         paths: Vec<VirtualPath>,
+        /// The administrator who asks for it. Release 0.1.0 does not say.
+        actor: Option<String>,
     },
     /// Releases held files, and replies with [`TransferReply::Changed`]. `Change` releases none.
     Release(Box<ReleaseRequest>),
@@ -405,6 +407,12 @@ pub struct HeldFile {
     pub tracking_id: Option<String>,
     /// Who has uploaded it, if that is known.
     pub sender: Option<String>,
+    /// The administrator who has asked to send it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resent_by: Option<String>,
+    /// Whether the caller may be that sender, so that another administrator must release it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_own: bool,
 }
 
 /// One page of recorded files.

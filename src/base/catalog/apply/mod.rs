@@ -635,7 +635,7 @@ fn change_operational(
         }
     }
 
-    changes.extend(shares::follow(before, next, touched, &command.transaction));
+    changes.extend(shares::follow(before, next, touched, &command.transaction, command.at));
 
     for key in touched.keys().filter(|key| key.kind == Kind::Storage) {
         changes.extend(storage_files::follow_storage(next, &key.name));

@@ -4,13 +4,20 @@ use std::collections::BTreeSet;
 
 use argosy_model::catalog::tables::shares::Share;
 use argosy_model::catalog::{Kind, Transaction, View};
+use argosy_model::clock::UnixMillis;
 use argosy_model::path::fold_case;
 use argosy_state_machine::Change;
 
 use super::Touched;
 
-/// Removes those links from `next`.
-pub(super) fn follow(before: &View, next: &mut View, touched: &Touched, transaction: &Transaction) -> Vec<Change> {
+/// Ends those links in `next`.
+pub(super) fn follow(
+    before: &View,
+    next: &mut View,
+    touched: &Touched,
+    transaction: &Transaction,
+    at: UnixMillis,
+) -> Vec<Change> {
     let mut changes = Vec::new();
     let mut shares = next.operational.shares.clone();
 
@@ -18,9 +25,11 @@ pub(super) fn follow(before: &View, next: &mut View, touched: &Touched, transact
     let deleted = touched
         .iter()
         .filter(|(key, put)| key.kind == Kind::Account && put.is_none());
-    let deleted = deleted.map(|(key, _)| &key.name);
-    for name in deleted.chain(before.accounts_losing_links(transaction)) {
-        shares.remove_account(&name.clone().into(), &mut changes);
+    for name in before.accounts_losing_links(transaction) {
+        shares.revoke_account(&name.clone().into(), at, &mut changes);
+    }
+    for (key, _) in deleted {
+        shares.remove_account(&key.name.clone().into(), &mut changes);
     }
 
     // The links of external users end with their provider, and when it can no longer tell who has left.
@@ -42,8 +51,9 @@ pub(super) fn follow(before: &View, next: &mut View, touched: &Touched, transact
             let mut components = share.location.path.components().chain([&b""[..]]);
             components.any(|name| names.contains(&fold_case(name)))
         };
-        shares.remove_selected(
+        shares.revoke_selected(
             |share| may_be_affected(share) && changes_partner(before, next, share),
+            at,
             &mut changes,
         );
     }

@@ -42,8 +42,10 @@ impl Reply {
 
     /// Fails if this refuses a session because there are too many.
     pub fn check_session_limit(&self) -> Result<(), RemoteError> {
-        let limit = RemoteError::from_session_limit(&self.message());
-        limit.filter(|_| self.code >= 400).map_or(Ok(()), Err)
+        match RemoteError::from_session_limit(&self.message()) {
+            Some(limit) if self.code >= 400 => Err(limit),
+            _ => Ok(()),
+        }
     }
 
     /// Converts an unwanted reply. The result is never `NotFound`, because 550 stands for any failure.

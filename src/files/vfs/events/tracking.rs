@@ -1,5 +1,7 @@
 //! Gives files their tracking IDs, and finds them again.
 
+use std::sync::Arc;
+
 use argosy_events::tracking::{FileCopy, PendingTransfer, Placement, TrackedFiles, Tracking};
 use argosy_events::{ArrivalRoute, EventOutcome, FileOperation, FileVerb};
 use argosy_model::catalog::{Storage, StoragePath, View};
@@ -45,6 +47,24 @@ impl Vfs {
         let account = session.object_id(&(self.inner.view)())?;
         self.inner.hooks.tracker.as_ref()?.sent_by(account, after).await
     }
+
+    /// Returns whether the session's account is known to have downloaded all of `file`, which is at `path`.
+    pub async fn was_downloaded(&self, session: &Arc<Session>, path: &VirtualPath, file: &Attributes) -> bool {
+        let context = self.context(session);
+        let place = context.storage_location(path);
+        let placed = identify(context.find_placement(place.clone()).await, file);
+        let tracking = placed.or_else(|| context.found_tracking(place.clone(), file));
+        let Some((tracker, tracking)) = self.inner.hooks.tracker.as_ref().zip(tracking) else {
+            return false;
+        };
+
+        let account = session.account_id().to_string();
+        let tracked = tracker.file(&tracking.id).await.ok().flatten();
+        let mut downloads = tracked.iter().flat_map(|tracked| &tracked.downloads);
+        downloads.any(|download| {
+            download.account == account && Some(&download.location) == place.as_ref() && download.time >= file.modified
+        })
+    }
 }
 
 impl crate::Inner {
@@ -63,6 +83,14 @@ impl OpContext {
         self.inner.hooks.tracker.as_ref()?;
         let sender_id = self.session.object_id(&(self.inner.view)());
         Tracking::generate(self.inner.clock.now(), self.session.account_id().to_string(), sender_id)
+    }
+
+    /// Returns the identity of a file that another program has put at `place`, if that is in a partner's folder.
+    pub(crate) fn found_tracking(&self, place: Option<StoragePath>, file: &Attributes) -> Option<Tracking> {
+        self.inner.hooks.tracker.as_ref()?;
+        let place = place.filter(|place| (self.inner.view)().partner_at(place).is_some())?;
+        let identity = format!("{place} {}", file.size);
+        Some(Tracking::derive(file.modified, identity.as_bytes()))
     }
 
     /// Returns where `path` is stored according to the account's mounts.

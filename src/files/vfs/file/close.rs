@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 
 use super::{FileKind, OpenFileInner};
 use crate::context::OpContext;
+use crate::events::tracking::stored_at;
 use crate::task::start;
 use crate::{Attributes, Vfs, VfsError};
 
@@ -365,6 +366,10 @@ impl OpenFileInner {
             && event.is_complete_download()
         {
             self.context.note_download(&closing.location, file);
+            if event.details.tracking.is_none() {
+                event.details.tracking = self.context.found_tracking(stored_at(&closing.location), file);
+                event.details.found = event.details.tracking.is_some();
+            }
         }
         event
     }

@@ -14,7 +14,7 @@ use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_util::task::blocking;
 
-use super::{Permission, Selection, user_objects};
+use super::{Permission, Selection, USER_KINDS, user_objects};
 use crate::ReportError;
 
 /// Number of history rows that are read at once.
@@ -25,8 +25,10 @@ const MAX_STEPS: usize = 500_000;
 const MAX_SPANS: usize = 100_000;
 
 /// The kinds on which access depends.
-const KINDS: [Kind; 6] = [
+const KINDS: [Kind; 8] = [
     Kind::Account,
+    Kind::Administrator,
+    Kind::Transfer,
     Kind::Group,
     Kind::IdentityProvider,
     Kind::Partner,
@@ -230,7 +232,7 @@ impl Walk {
         let mut keys = BTreeSet::new();
         for key in changed {
             keys.extend(self.dependents.get(&key).into_iter().flatten().cloned());
-            if matches!(key.kind, Kind::Account | Kind::IdentityProvider) {
+            if USER_KINDS.contains(&key.kind) {
                 keys.insert(key);
             }
         }
@@ -323,8 +325,10 @@ fn dependencies(view: &View, account: &Account, permissions: &[Permission]) -> V
     let groups = inherit::groups(view, account).unwrap_or_else(|_| view.groups.values().collect());
     let mut keys = Vec::from_iter(groups.iter().map(|group| ObjectKey::new(Kind::Group, &group.name)));
 
-    let storages = permissions.iter().map(|permission| &permission.storage);
-    keys.extend(storages.map(|name| ObjectKey::new(Kind::Storage, name)));
+    let storages = permissions
+        .iter()
+        .filter_map(|permission| Name::parse(&permission.storage).ok());
+    keys.extend(storages.map(|name| ObjectKey::new(Kind::Storage, &name)));
     keys.extend(
         account
             .partner

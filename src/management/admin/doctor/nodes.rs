@@ -29,8 +29,11 @@ pub(super) fn nodes(facts: &Facts, found: &mut Findings) {
         let name = node.member.name.as_str();
         let measured = facts.measurements.get(name);
         if let Some(reason) = &node.unreachable {
-            let fix = "start the node and check its peer port, or replace it; see docs/operations/nodes.md";
-            found.error(Some(name), &format!("the node is unreachable: {reason}"), fix);
+            let fix = format!(
+                "{}; see docs/operations/nodes.md",
+                argosy_api::status::NodeStatus::UNREACHABLE_FIX
+            );
+            found.error(Some(name), &format!("the node is unreachable: {reason}"), &fix);
         } else if measured.is_none() {
             found.error(
                 Some(name),

@@ -172,7 +172,7 @@ fn check_announced(facts: &Facts, found: &mut Findings, service: &Object<Service
     let Object { name, spec, .. } = service;
     let public_host = facts.view.settings().public_host;
     let is_on_internet = public_host.is_some_and(|host| host.parse::<IpAddr>().is_ok_and(is_public));
-    let fix = "set `--passive-address` to the address that clients reach; see docs/how-to/ftps-behind-nat.md";
+    let fix = "set the passive address (`--passive-address`) to the address that clients reach; see docs/how-to/ftps-behind-nat.md";
 
     for node in facts.status.nodes.iter().map(|node| node.member.name.as_str()) {
         let Some(announced) = passive_address(spec, node) else {

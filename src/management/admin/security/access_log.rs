@@ -1,6 +1,6 @@
 //! Records administrator logins and denied requests in the journal.
 //!
-//! Besides a sign-in, a login is the first request with a credential from an address in an interval.
+//! Besides a sign-in, a login is the first request with a token, or through the local socket, from an address in an interval.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -53,15 +53,20 @@ fn is_recent(at: UnixMillis, now: UnixMillis) -> bool {
 impl AccessLog {
     /// Returns whether [`Self::record_use`] would record nothing.
     pub(super) fn has_recent_login(&self, caller: &Caller, now: UnixMillis) -> bool {
+        if matches!(caller.actor, Actor::Session(_)) {
+            return true;
+        }
         self.logins
             .lock()
             .get(&Client::of(caller))
             .is_some_and(|at| is_recent(*at, now))
     }
 
-    /// Records a login, unless one was recorded for the same credential and address within the interval.
+    /// Records a login, unless the caller has signed in, or has a login from the same address within the interval.
     pub(super) fn record_use(&self, journal: &Journal, caller: &Caller, now: UnixMillis) {
-        self.record_sign_in(journal, caller, caller.credential_type(), now);
+        if !self.has_recent_login(caller, now) {
+            self.record_sign_in(journal, caller, caller.credential_type(), now);
+        }
     }
 
     /// Like [`Self::record_use`], for a session that has just been started by `method`.

@@ -239,7 +239,7 @@ async fn outage_blocks_the_transfers_that_use_the_server() {
 }
 
 #[tokio::test]
-async fn retry_tests_a_server_only_for_those_who_may() {
+async fn retry_lets_operators_test_a_server_only_once() {
     let mut node = TestNode::new();
     let tested = Arc::new(Mutex::new(Vec::<String>::new()));
     let recorded = tested.clone();
@@ -256,13 +256,17 @@ async fn retry_tests_a_server_only_for_those_who_may() {
     .await;
     put(&node, "b", alert(&node, Cause::Refused, "account/acme", Some("acme"))).await;
 
-    for (name, role, expected) in [("olga", "operator", [true; 3]), ("otto", "owner", [false, true, true])] {
+    for (name, role, expected) in [
+        ("olga", "operator", [false, true, true]),
+        ("oleg", "operator", [true; 3]),
+        ("otto", "owner", [false, true, true]),
+    ] {
         let token = create_administrator(&node, name, role).await;
         let response = send(&node, &token, "POST", "alerts/retry", r#"{"ids": ["a", "b", "c"]}"#).await;
         let has_error = [0, 1, 2].map(|index: usize| response.body["alerts"][index]["error"].is_string());
         assert_eq!(has_error, expected, "{}", response.text);
     }
-    assert_eq!(*tested.lock(), ["bolt"]);
+    assert_eq!(*tested.lock(), ["bolt", "bolt"]);
 }
 
 /// Returns a file whose delivery to `bolt:/in` has `state`.
@@ -291,7 +295,7 @@ async fn file_that_is_not_done_has_an_explanation() {
         ("waiting", None, json!({}), Some("may still change")),
         ("waiting", Some((Cause::Unreachable, "storage/bolt")), json!({}), Some("does not respond")),
         ("waiting", Some((Cause::Unreachable, "storage/acme")), json!({}), Some("may still change")),
-        ("waiting", Some((Cause::Held, "transfer/prices")), json!({}), Some("to be released")),
+        ("waiting", Some((Cause::Held, "transfer/prices")), json!({}), Some("may still change")),
         ("failed", Some((Cause::Failed, "transfer/prices")), json!({}), Some("argosy alert retry a")),
         ("failed", None, json!({}), Some("argosy file resend ab")),
         ("in-doubt", None, json!({}), Some("argosy file skip ab")),

@@ -240,7 +240,7 @@ impl Run for FileCommand {
                 }
                 list.files.truncate(limit.get());
                 if csv {
-                    return output::emit(&argosy_api::files::to_csv(&list.files));
+                    return output::emit(&argosy_api::files::to_csv(&list.files, &[]));
                 }
                 output::print_table(context.format, COLUMNS, &list.files, &json!(list))
             }

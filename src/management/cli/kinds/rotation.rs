@@ -229,7 +229,10 @@ mod tests {
 
     #[test]
     fn help_lists_only_the_flags_of_the_kind() {
-        assert_eq!(new_key_flags::<HostKeyCommand>(), "algorithm private-key-file");
+        assert_eq!(
+            new_key_flags::<HostKeyCommand>(),
+            "algorithm private-key-file passphrase-file"
+        );
         assert_eq!(
             new_key_flags::<PgpKeyCommand>(),
             "algorithm subject valid-for private-key-file passphrase-file"

@@ -1,5 +1,7 @@
 //! Additional flags and subcommands of `argosy storage`.
 
+use std::path::PathBuf;
+
 use argosy_api::diagnostics::{FolderEntry, FolderQuery, ListFolder, StorageTestOptions, TestStorage};
 use argosy_api::kinds::storage;
 use argosy_api::storage_files::{ConfirmFiles, FileBackupReport, RecordFileBackup};
@@ -13,7 +15,7 @@ use serde_json::{Value, json};
 use crate::error::CliError;
 use crate::output::{self, ColumnOf};
 use crate::resource::{Fields, NameArg, ToPatch, put};
-use crate::{Context, Run, parse};
+use crate::{Context, Run, input, parse};
 
 /// Flags of `argosy storage create` and `set`.
 #[derive(Debug, Args)]
@@ -21,6 +23,14 @@ pub struct StorageArgs {
     /// For sftp: generate a new key pair with which to log in; `argosy storage show` prints the public key
     #[arg(long, value_name = "ALGORITHM", value_parser = HostKeyAlgorithm::NAMES, num_args = 0..=1, default_missing_value = "ed25519", conflicts_with = "spec.private_key", help_heading = "Options of the type")]
     generate_key: Option<String>,
+    /// For sftp: file containing the passphrase of the private key; `-` reads standard input
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "spec.private_key",
+        help_heading = "Options of the type"
+    )]
+    passphrase_file: Option<PathBuf>,
 }
 
 impl ToPatch for StorageArgs {
@@ -33,6 +43,9 @@ impl ToPatch for StorageArgs {
             self.generate_key.as_ref().map(|_| Value::Null),
         );
         put(&mut fields, field!(storage::Input, generate_key), self.generate_key);
+
+        let passphrase = self.passphrase_file.as_deref().map(input::read_secret_file);
+        put(&mut fields, field!(storage::Input, passphrase), passphrase.transpose()?);
         Ok(fields)
     }
 }

@@ -235,12 +235,10 @@ on("click", ".row-menu > button", (button) => {
 });
 
 function showTimes(event) {
-  const isLocal = localStorage.timeZone !== "UTC";
-  const timeZone = isLocal ? undefined : "UTC";
+  const timeZone = document.body.dataset.zone;
   // Swedish dates have the order of ISO 8601.
   const date = new Intl.DateTimeFormat("sv", { dateStyle: "short", timeStyle: "medium", timeZone });
   const zone = new Intl.DateTimeFormat("en", { timeZoneName: "short", timeZone });
-  for (const box of document.querySelectorAll("[data-local-time]")) box.checked = isLocal;
   const dayOf = (time) => date.format(time).slice(0, 10);
   const today = dayOf(new Date());
   const month = new Intl.DateTimeFormat("en", { month: "short", timeZone });
@@ -254,13 +252,9 @@ function showTimes(event) {
     const year = full.startsWith(today.slice(0, 4)) ? "" : ` ${full.slice(0, 4)}`;
     const day = ["Yesterday", "Today", "Tomorrow"][days + 1] ?? `${Number(full.slice(8, 10))} ${month.format(time)}${year}`;
     // Paper is read on another day.
-    element.textContent = event?.type === "beforeprint" ? element.title : `${day} ${full.slice(11, 16)}${isLocal ? "" : " UTC"}`;
+    element.textContent = event?.type === "beforeprint" ? element.title : `${day} ${full.slice(11, 16)}`;
   }
 }
 for (const type of ["beforeprint", "afterprint"]) addEventListener(type, showTimes);
-on("change", "[data-local-time]", (box) => {
-  localStorage.timeZone = box.checked ? "" : "UTC";
-  showTimes();
-});
 document.addEventListener("argosy:updated", showTimes);
 showTimes();

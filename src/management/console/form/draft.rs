@@ -3,6 +3,7 @@
 //! A value changes only if its control differs from what the form showed, so saving loses nothing that a control
 //! cannot represent. The name of a control is the dotted path of its value, such as `spec.destinations.0.path`.
 
+use jiff::tz::TimeZone;
 use std::collections::BTreeMap;
 
 use argosy_model::catalog::{ANY, Grant};
@@ -116,7 +117,11 @@ fn normalize_line_breaks(text: &str) -> String {
 
 /// The fields of a submitted form or a query string.
 #[derive(Default)]
-pub struct Submission(BTreeMap<String, Vec<String>>);
+pub struct Submission {
+    fields: BTreeMap<String, Vec<String>>,
+    /// The zone of times without an offset. Otherwise the API takes them for UTC.
+    zone: Option<TimeZone>,
+}
 
 impl FromIterator<(String, String)> for Submission {
     fn from_iter<I: IntoIterator<Item = (String, String)>>(pairs: I) -> Self {
@@ -124,21 +129,36 @@ impl FromIterator<(String, String)> for Submission {
         for (name, value) in pairs {
             fields.entry(name).or_default().push(normalize_line_breaks(&value));
         }
-        Self(fields)
+        Self { fields, zone: None }
     }
 }
 
 impl Submission {
+    /// Reads dates and times without an offset in `zone`.
+    pub fn in_zone(mut self, zone: &TimeZone) -> Self {
+        self.zone = Some(zone.clone());
+        self
+    }
+
+    fn parse(&self, schema: &Value, text: &str) -> Value {
+        let is_local = schema["format"] == "date-time" && text.trim().parse::<jiff::Timestamp>().is_err();
+        let zone = if is_local { self.zone.as_ref() } else { None };
+        match zone.and_then(|zone| crate::zone::parse(zone, text.trim()).ok()) {
+            Some(time) => time.to_string().into(),
+            None => parse(schema, text),
+        }
+    }
+
     /// Returns the last value of a field. A checkbox follows a hidden field with its unchecked value.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name)?.last().map(String::as_str)
+        self.fields.get(name)?.last().map(String::as_str)
     }
 
     /// Returns whether there is a field at or below `path`.
     fn contains(&self, path: &str) -> bool {
         let prefix = format!("{path}.");
-        let mut following = self.0.range(prefix.clone()..);
-        self.0.contains_key(path) || following.next().is_some_and(|(name, _)| name.starts_with(&prefix))
+        let mut following = self.fields.range(prefix.clone()..);
+        self.fields.contains_key(path) || following.next().is_some_and(|(name, _)| name.starts_with(&prefix))
     }
 
     /// Returns `draft` with the submitted changes, except those to secrets. The fields `add`, `remove` and `up` name a
@@ -199,12 +219,12 @@ impl Submission {
                 // A field of the same name in another alternative of a union can have other choices.
                 let is_valid =
                     |text: &&str| control != Control::Select || text.is_empty() || choices(schema).contains(text);
-                changed.filter(is_valid).map_or(value, |text| parse(schema, text))
+                changed.filter(is_valid).map_or(value, |text| self.parse(schema, text))
             }
             Control::Lines | Control::Checkboxes => self.update_lines(schema, value, path),
             Control::Rows => {
                 let list = [&value, &schema["default"]].into_iter().find_map(Value::as_array);
-                let mut items = match self.0.get(path) {
+                let mut items = match self.fields.get(path) {
                     Some(texts) => texts.iter().map(|text| parse(&schema["items"], text)).collect(),
                     None => list.cloned().unwrap_or_default(),
                 };
@@ -255,7 +275,12 @@ impl Submission {
     }
 
     fn update_lines(&self, schema: &Value, value: Value, path: &str) -> Value {
-        let lines = self.0.get(path).into_iter().flatten().flat_map(|text| text.lines());
+        let lines = self
+            .fields
+            .get(path)
+            .into_iter()
+            .flatten()
+            .flat_map(|text| text.lines());
         let lines: Vec<_> = lines.filter(|line| !line.trim().is_empty()).collect();
         let shown = shown_text(schema, &value);
         let is_unchanged = match Control::of(schema) {
@@ -263,7 +288,7 @@ impl Submission {
             _ => shown.lines().count() == lines.len() && shown.lines().all(|line| lines.contains(&line)),
         };
         let must_be_list = value.is_null() && has_switch(schema);
-        if must_be_list || (self.0.contains_key(path) && !is_unchanged) {
+        if must_be_list || (self.fields.contains_key(path) && !is_unchanged) {
             lines.iter().map(|line| parse(&schema["items"], line)).collect()
         } else {
             value

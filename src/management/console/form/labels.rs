@@ -153,8 +153,27 @@ fn field_path(code: &str) -> Option<String> {
 
 /// Replaces the names of fields and choices, between backticks, with their labels in quotation marks.
 pub fn quote_labels(text: &str) -> String {
-    let parts = text.split('`').enumerate().map(|(index, part)| match index % 2 {
+    quote_selected(text, |_, _| true)
+}
+
+/// Like [`quote_labels`], for an error in the form of `kind`. The names of objects and whatever was `typed` stay as they are.
+pub fn quote_labels_in_error(text: &str, kind: Kind, typed: &[&str]) -> String {
+    let fields = nested_fields(input_schema(kind));
+    let fields = Vec::from_iter(fields.into_iter().map(|(path, _)| format!(".{kind}.{path}")));
+
+    quote_selected(text, |before, word| {
+        let follows_kind = Kind::ALL.into_iter().any(|kind| before.ends_with(&format!("{kind} ")));
+        let is_field = |path: String| fields.iter().any(|field| field.ends_with(&format!(".{path}")));
+        !follows_kind && !typed.contains(&word) && field_path(word).is_none_or(is_field)
+    })
+}
+
+/// `is_selected` gets the text before a word, and the word.
+fn quote_selected(text: &str, is_selected: impl Fn(&str, &str) -> bool) -> String {
+    let parts = Vec::from_iter(text.split('`'));
+    let parts = parts.iter().copied().enumerate().map(|(index, part)| match index % 2 {
         0 => part.to_owned(),
+        _ if !is_selected(parts[index - 1], part) => format!("`{part}`"),
         _ if matches!(
             part,
             "true" | "false" | "url" | "port" | "folder" | "starttls" | "tls" | "none"
@@ -188,6 +207,18 @@ pub fn event_groups() -> Vec<(&'static str, Vec<&'static str>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_keep_the_text_of_users() {
+        for (kind, text) in [
+            (Kind::Account, "its home is that of `acme`"),
+            (Kind::Certificate, "account `acme` uses it, and group `none`"),
+            (Kind::Certificate, "`self_signed` is taken"),
+        ] {
+            assert_eq!(quote_labels_in_error(text, kind, &["self_signed"]), text);
+        }
+        assert!(!quote_labels_in_error("set `acme`", Kind::Certificate, &[]).contains('`'));
+    }
 
     #[test]
     fn hints_add_something_and_use_the_words_of_the_form() {

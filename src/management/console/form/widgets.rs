@@ -5,7 +5,7 @@ use argosy_model::schema::{is_allow_list, is_filter_list, properties, variant};
 
 use super::draft::{self, Control, alternative_name, alternatives, has_switch, plain_text, shown_text};
 use super::drop_zone::{self, DropZone};
-use super::labels::{choice_label, default_label, event_groups, field_label, hint, noun, quote_labels};
+use super::labels::{choice_label, default_label, event_groups, field_label, hint, noun, quote_labels_in_error};
 use super::layout;
 use crate::html::{ValueExt, capitalize};
 use crate::prelude::*;
@@ -263,6 +263,12 @@ impl<'a> Builder<'a> {
             Control::Rows | Control::Map => self.add_entries(&mut widget, schema, value),
             _ => describe_input(&mut widget, schema, value),
         }
+        if schema["format"] == "date-time" {
+            widget.help += &format!(" In {}.", self.ctx.zone_name());
+            if let Ok(time) = widget.text.parse::<jiff::Timestamp>() {
+                widget.text = time.display_with_offset(self.ctx.zone.to_offset(time)).to_string();
+            }
+        }
         widget.can_create = widget.picker.is_some_and(|kind| self.ctx.can_write(kind));
         // Nested widgets come first, so the most specific one takes the error.
         if let Some(error) = self.error.take_if(|error| concerns(error, &widget)) {
@@ -271,7 +277,16 @@ impl<'a> Builder<'a> {
                 field if field == path => widget.label.clone(),
                 field => field_label(&field.replacen("spec", self.kind.as_str(), 1)),
             };
-            widget.error = capitalize(quote_labels(&crate::html::prose(error.with_subject(&subject))));
+            let message = crate::html::prose(error.with_subject(&subject));
+            let typed = [
+                self.ctx.form.get("name"),
+                if widget.control == Control::Text {
+                    &widget.text
+                } else {
+                    ""
+                },
+            ];
+            widget.error = capitalize(quote_labels_in_error(&message, self.kind, &typed));
         }
 
         // The entries of a list have no defaults of their own.

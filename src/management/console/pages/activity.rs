@@ -91,6 +91,8 @@ const QUICK_FILTERS: [(&str, &[EventType], &str); 6] = [
             EventType::File(FileVerb::Arrived),
             EventType::File(FileVerb::UploadStored),
             EventType::File(FileVerb::UploadAborted),
+            EventType::AdminFileUploaded,
+            EventType::FileFound,
         ],
         "",
     ),
@@ -99,6 +101,8 @@ const QUICK_FILTERS: [(&str, &[EventType], &str); 6] = [
         &[
             EventType::File(FileVerb::Downloaded),
             EventType::File(FileVerb::DownloadAborted),
+            EventType::AdminFileDownloaded,
+            EventType::TransferDelivered,
         ],
         "",
     ),
@@ -272,6 +276,7 @@ impl<'a> EventRow<'a> {
             after("over", protocol),
             after("with", text(self.credential())),
             field("detail"),
+            after("decided by", field("skipped_by")),
             sentence(changes),
             after("attempt", field("attempts")),
             sentence(cause(field("reason"))),
@@ -662,13 +667,58 @@ async fn export_page(ctx: &Context, after: Option<String>) -> Result<(String, Op
     let page = find(ctx, event_filter(&ctx.query), Order::Newest, Paging { limit, after }).await?;
     let records = records(&page)?;
     let events = records.iter().filter_map(Value::as_object);
-    let rows = events.map(|event| sanitize(&csv::row(event.clone())) + "\r\n");
+
+    let mut gaps = Vec::from_iter(
+        page.damaged
+            .iter()
+            .map(|id| format!("event {id} was changed or removed")),
+    );
+    if page.next.is_none() {
+        gaps.extend(page.missing.iter().map(ToString::to_string));
+        let expired = page.expired_until.map(prose::format_time);
+        gaps.extend(expired.map(|time| format!("events up to {time} may be missing, because they have expired")));
+    }
+
+    let gaps = gaps
+        .iter()
+        .map(|gap| csv::statement_row(&csv::header(), &format!("Gap: {gap}")));
+    let rows = events.map(|event| csv::row(event.clone())).chain(gaps);
+    let rows = rows.map(|row| sanitize(&row) + "\r\n");
     Ok((rows.collect(), page.next))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quick_filters_have_every_event_that_moves_a_file() {
+        // Each of these comes with one that a filter has.
+        let repeats = [
+            "as2-received",
+            "as2-sent",
+            "as2-receipt-received",
+            "as2-receipt-sent",
+            "file-uploaded",
+            "upload-appended",
+        ];
+        let mails = ["invitation-sent", "reminder-sent", "notification-sent"];
+        let filtered = Vec::from_iter(QUICK_FILTERS.iter().flat_map(|filter| filter.1).map(|kind| kind.name()));
+
+        let words = [
+            "upload",
+            "download",
+            "arrived",
+            "delivered",
+            "found",
+            "received",
+            "-sent",
+        ];
+        let mut missing = EVENT_NAMES.to_vec();
+        missing.retain(|name| words.iter().any(|word| name.contains(word)));
+        missing.retain(|name| !filtered.contains(name) && !repeats.contains(name) && !mails.contains(name));
+        assert_eq!(missing, [""; 0]);
+    }
 
     #[test]
     fn hides_handshakes_and_folds_repeats_but_keeps_denials() {

@@ -159,6 +159,15 @@ struct Requested<'a> {
     error: &'a Error,
 }
 
+/// Like [`Requested`], for a form that no script has sent.
+#[derive(Template)]
+#[template(path = "approvals/requested_page.html")]
+struct RequestedPage<'a> {
+    ctx: &'a Context,
+    id: u64,
+    error: &'a Error,
+}
+
 /// Submits a form again, with a reason.
 #[derive(Template)]
 #[template(path = "approvals/reason.html")]
@@ -173,6 +182,11 @@ pub fn interrupt(ctx: &Context, error: &Error) -> Option<Result> {
         (ProblemCode::ApprovalPending, Some(id)) if ctx.form.has("confirm") && ctx.is_script() => {
             Some(render(&Requested { id, error }))
         }
+        (ProblemCode::ApprovalPending, Some(id)) if error.members.secrets.is_some() => Some(if ctx.is_script() {
+            render(&Requested { id, error })
+        } else {
+            render(&RequestedPage { ctx, id, error })
+        }),
         (ProblemCode::ApprovalPending, Some(id)) => Some(Ok(
             ctx.redirect(&format!("{PAGE}/{id}"), "The change waits for approval")
         )),

@@ -1,8 +1,7 @@
 //! The nodes of the cluster: their state, and adding, draining, promoting and removing them.
 
 use argosy_api::cluster::{
-    CreateJoinToken, DemoteNode, DrainNode, DrainOptions, DrainStatus, GetDrain, NewJoinToken, PromoteNode, RemoveNode,
-    UndrainNode,
+    CreateJoinToken, DemoteNode, DrainNode, DrainOptions, DrainStatus, GetDrain, PromoteNode, RemoveNode, UndrainNode,
 };
 use argosy_api::review::Irreversible;
 use argosy_api::status::{ClusterState, GatewayStatus, GetStatus, NodeReport, NodeState, NodeStatus, Status};
@@ -189,7 +188,7 @@ impl<'a> Card<'a> {
         }
 
         let quorum = |voters: usize| format!("Changes will then need {} of {voters} voters.", voters / 2 + 1);
-        if node.member.voter && voters > 1 {
+        if node.member.voter && voters > 1 && is_reachable {
             let question = format!("Make {name} a learner? A learner can serve clients, but does not vote.");
             add("demote", "Demote", false, format!("{question} {}", quorum(voters - 1)));
         } else if !node.member.voter && is_reachable {
@@ -204,7 +203,8 @@ impl<'a> Card<'a> {
 
         if !self.is_local {
             // It has a page of its own for the confirmation.
-            add("remove", "Remove", true, String::new());
+            let label = if is_reachable { "Remove" } else { "Remove for good" };
+            add("remove", label, true, String::new());
         }
     }
 
@@ -336,11 +336,28 @@ async fn act(ctx: Context, Path((id, action)): Path<(u64, String)>) -> Result {
 #[template(path = "cluster/add.html")]
 struct AddPage<'a> {
     ctx: &'a Context,
-    token: NewJoinToken,
+    token: String,
+    /// The change request that must be approved before the token works.
+    request: Option<u64>,
 }
 
 async fn add(ctx: Context) -> Result {
     let options = Default::default();
-    let token = ctx.call(CreateJoinToken { options }).await?;
-    render(&AddPage { ctx: &ctx, token })
+    let (token, request) = match ctx.call(CreateJoinToken { options }).await {
+        Ok(created) => (created.token, None),
+        Err(error) => match error
+            .members
+            .secrets
+            .as_ref()
+            .and_then(|secrets| secrets.0.get("token"))
+        {
+            Some(token) => (token.clone(), error.members.change_request),
+            None => return Err(error),
+        },
+    };
+    render(&AddPage {
+        ctx: &ctx,
+        token,
+        request,
+    })
 }

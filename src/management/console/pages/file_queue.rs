@@ -40,10 +40,12 @@ pub fn relative(transfer: &Typed<Transfer>, path: &VirtualPath) -> String {
     path.strip_prefix(&prefix).unwrap_or(&path).to_owned()
 }
 
-/// Returns the hashes of the held files on `page`.
+/// Returns the hashes of the held files on `page` that the administrator may release.
 pub fn held_hashes(page: &FilePage) -> Vec<String> {
     let held = page.files.iter().filter_map(|file| file.held.as_ref());
-    held.map(|held| held.sha256.clone()).collect()
+    held.filter(|held| !held.is_own)
+        .map(|held| held.sha256.clone())
+        .collect()
 }
 
 #[derive(Template)]

@@ -365,7 +365,7 @@ fn filter_in(fields: &Fields) -> Result<TrackingFilter> {
 }
 
 /// Returns the files of all pages, the newest first.
-async fn all_files(ctx: &Context, filter: TrackingFilter, period: Period) -> Result<Vec<TrackedFile>> {
+async fn all_files(ctx: &Context, filter: TrackingFilter, period: Period) -> Result<TrackedFiles> {
     let mut files = Vec::new();
     let mut after = None;
 
@@ -380,9 +380,9 @@ async fn all_files(ctx: &Context, filter: TrackingFilter, period: Period) -> Res
         };
         let page = ctx.call(request).await?;
         files.extend(page.files);
-        after = page.next;
+        after = page.next.clone();
         if after.is_none() {
-            return Ok(files);
+            return Ok(TrackedFiles { files, ..page });
         }
     }
     Err(Error::invalid(format!(
@@ -410,7 +410,7 @@ async fn preview_resend(ctx: Context) -> Result {
         state: vec![TrackingState::Delivered, TrackingState::Collected],
         ..filter_in(&ctx.query)?
     };
-    let mut files = all_files(&ctx, filter, period(&ctx.query)).await?;
+    let mut files = all_files(&ctx, filter, period(&ctx.query)).await?.files;
     files.retain(|file| !file.deliveries.is_empty());
     files.reverse();
 
@@ -430,7 +430,8 @@ async fn list(ctx: Context) -> Result {
     let query = &ctx.query;
     let filter = filter_in(query)?;
     if query.is("format", "csv") {
-        let csv = argosy_api::files::to_csv(&all_files(&ctx, filter, period(query)).await?);
+        let all = all_files(&ctx, filter, period(query)).await?;
+        let csv = argosy_api::files::to_csv(&all.files, &all.gaps);
         let headers = [
             (http::header::CONTENT_TYPE, "text/csv; charset=utf-8"),
             (http::header::CONTENT_DISPOSITION, "attachment; filename=\"files.csv\""),
@@ -509,6 +510,7 @@ impl FilePage<'_> {
             TrackingState::InDoubt => format!("It is unknown whether this file reached {to}."),
             TrackingState::Waiting => format!("This file has not reached {to} yet."),
             TrackingState::Skipped => format!("This file was not sent to {to}."),
+            TrackingState::Delivered | TrackingState::Collected => format!("This file has reached {to}."),
             _ => String::new(),
         }
     }

@@ -49,6 +49,7 @@ mod tenant_setup;
 pub mod docs;
 mod profile;
 mod search;
+mod server_password;
 mod sign_in;
 
 use axum::Router;
@@ -95,6 +96,7 @@ pub fn routes() -> Router {
         tenant_setup::routes(),
         // Signing in and search.
         profile::routes(),
+        server_password::routes(),
         docs::routes(),
         search::routes(),
         sign_in::routes(),

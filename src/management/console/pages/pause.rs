@@ -2,7 +2,6 @@
 
 use argosy_api::partners::{PausePartner, ResumePartner};
 use argosy_api::transfers::PauseEnd;
-use argosy_model::clock::UnixMillis;
 use argosy_util::text::visible;
 
 use crate::navigation::object_url;
@@ -15,19 +14,16 @@ pub fn routes() -> Router {
         .route("/console/partners/{name}/resume", post(resume_partner))
 }
 
-/// Reads the optional end from the form. Its control gives a time without a zone, which is labeled as UTC.
-pub fn end(form: &Fields) -> Result<PauseEnd> {
-    let time = form.trimmed("until");
-    let until = time.map(|time| UnixMillis::from_rfc3339(&format!("{time}Z")));
-    Ok(PauseEnd {
-        until: until.transpose().map_err(Error::invalid)?,
-    })
+/// Reads the optional end from the form.
+pub fn end(ctx: &Context) -> Result<PauseEnd> {
+    let until = ctx.submitted_time("until")?;
+    Ok(PauseEnd { until })
 }
 
 async fn pause_partner(ctx: Context, Path(name): Path<String>) -> Result {
     let operation = PausePartner {
         name: name.parse()?,
-        end: end(&ctx.form)?,
+        end: end(&ctx)?,
     };
     ctx.call(operation).await?;
     Ok(ctx.redirect(&object_url(Kind::Partner, &name), &format!("Paused {}", visible(&name))))

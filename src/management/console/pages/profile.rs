@@ -58,7 +58,7 @@ fn reword(error: Error) -> Error {
 
 enum Enrollment {
     /// A new secret with its QR code as a `data:` URL, and the caller.
-    Offered(TotpOffer, String, CallerSummary),
+    Offered(TotpOffer, String, Box<CallerSummary>),
     /// The recovery codes, one per line.
     Confirmed(String),
     /// The sign-in was too long ago.
@@ -79,7 +79,7 @@ async fn offer_secret(ctx: Context) -> Result {
             let user = ctx.call(WhoAmI {}).await?;
             let code = QrCode::new(&offer.uri).map_err(Error::internal)?;
             let image = code.render::<svg::Color>().build();
-            Enrollment::Offered(offer, format!("data:image/svg+xml,{}", encode(image)), user)
+            Enrollment::Offered(offer, format!("data:image/svg+xml,{}", encode(image)), user.into())
         }
         Err(error) => Enrollment::Refused(error),
     };

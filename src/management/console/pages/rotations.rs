@@ -4,7 +4,6 @@ use argosy_api::options::DryRun;
 use argosy_api::rotation::{
     GetRotation, NewKey, PublicKey, RotateKey, RotationOptions, RotationStatus, RotationStep, algorithms,
 };
-use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
 
 use super::credentials::{is_dry_run, respond};
@@ -69,9 +68,7 @@ async fn show(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Res
     recipients.sort_unstable();
     recipients.dedup();
 
-    let switch_at = status
-        .switch_at
-        .map(|time| time.to_timestamp().strftime("%Y-%m-%dT%H:%M").to_string());
+    let switch_at = status.switch_at.map(|time| ctx.time_input(time));
     render(&RotationPage {
         ctx: &ctx,
         kind,
@@ -119,11 +116,7 @@ async fn take_step(ctx: Context, Path((plural, name)): Path<(String, String)>) -
     let kind = rotatable_kind(&plural)?;
     let dry_run = is_dry_run(&ctx);
     let step: RotationStep = ctx.form.choice("step")?.unwrap_or_default();
-    let switch_at = ctx
-        .form
-        .trimmed("switch_at")
-        .map(|time| UnixMillis::from_rfc3339(&format!("{time}Z")));
-    let switch_at = switch_at.transpose().map_err(Error::invalid)?;
+    let switch_at = ctx.submitted_time("switch_at")?;
 
     let (title, verb, notice) = match step {
         RotationStep::Prepare => ("Prepare a new key for", "Prepare", ""),

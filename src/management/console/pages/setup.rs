@@ -1,5 +1,6 @@
 //! The steps that make a new cluster useful: a password, storage, protocols, a partner, mail, a backup and more nodes.
 
+use argosy_api::diagnostics::{StorageTestOptions, TestStorage};
 use std::net::SocketAddr;
 
 use argosy_api::field;
@@ -54,6 +55,22 @@ struct SetupPage<'a> {
     host: String,
     /// The [`PROTOCOLS`] that no service offers.
     protocols: Vec<(&'static str, &'static str, u16)>,
+}
+
+impl SetupPage<'_> {
+    /// Returns why a node cannot use one of our storages.
+    fn storage_problem(&self) -> Option<String> {
+        self.status.nodes.iter().find_map(|node| {
+            let mut own = node.storages.iter().filter(|(_, storage)| !storage.remote);
+            own.find_map(|(name, storage)| {
+                Some(format!(
+                    "{} cannot use `{name}`: {}",
+                    node.member.name,
+                    storage.reason.as_ref()?
+                ))
+            })
+        })
+    }
 }
 
 async fn show(ctx: Context) -> Result {
@@ -149,13 +166,23 @@ async fn set_password(ctx: Context) -> Result {
 }
 
 async fn create_storage(ctx: Context) -> Result {
+    let spec = json!({ "root": ctx.form.get("root").trim() });
+    let options = StorageTestOptions {
+        spec: Some(spec.clone()),
+        write: true,
+        ..Default::default()
+    };
+    let name = "files".parse()?;
+
+    // The review reports a spec that is invalid.
+    if let Ok(test) = ctx.call(TestStorage { name, options }).await
+        && let Some(failure) = test.report.failure()
+    {
+        return review::reject_input(&Error::invalid(failure), "root");
+    }
+
     let mut change = Change::new("Create the storage", HERE);
-    change.put(
-        Kind::Storage,
-        "files",
-        json!({ "root": ctx.form.get("root").trim() }),
-        0,
-    );
+    change.put(Kind::Storage, "files", spec, 0);
     let response = review::respond(&ctx, &change).await;
     response.or_else(|error| review::reject(error, &[("spec.root", "root")]))
 }

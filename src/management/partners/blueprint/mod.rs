@@ -47,6 +47,7 @@ const ORIGINS: &[(&str, &str)] = &[
     ("storage", "server_url"),
     ("pgp-key", "pgp_key"),
     ("transfer.trigger", "schedule"),
+    ("transfer.require_release", "require_release"),
     ("transfer.time_zone", "time_zone"),
     ("transfer", "folder"),
     ("expected-file.include", "expect_name"),
@@ -391,12 +392,24 @@ impl<'a> Builder<'a> {
 
             let mut spec = self.transfer(&source, steps.outbound, destination);
             spec.trigger.cron = answers.schedule.clone();
+            spec.require_release = answers.require_release;
             uses_schedule = true;
+
+            if answers.require_release {
+                let sentence = "Each file that we send is held until an administrator releases it.";
+                self.blueprint.summary.push(sentence.to_owned());
+            }
 
             let transfer = self.create("-out", Draft::Transfer(spec))?;
             if direction == Direction::Out {
                 watched = Some(Watched::Transfer(transfer));
             }
+        } else if answers.require_release {
+            let reason = Message::hinted(
+                "has no effect, because no transfer sends files to the partner",
+                "send them from an account, a server or another folder of ours",
+            );
+            return Err(Problem::invalid("require_release", reason));
         }
 
         if direction != Direction::Out {

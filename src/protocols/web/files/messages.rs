@@ -182,7 +182,7 @@ pub struct CreateShare {
     pub lifetime: Option<TimeSpan>,
     /// The password that the link's holder must enter.
     pub password: Option<String>,
-    /// Maximum number of downloads (by default unlimited) or uploads (by default 20).
+    /// Maximum number of downloads of each file (by default unlimited) or uploads (by default 20).
     #[schemars(range(max = u32::MAX))]
     pub max_uses: Option<NonZeroU32>,
     /// Maximum size of each uploaded file. The default is `1GB`.
@@ -191,7 +191,7 @@ pub struct CreateShare {
     /// A message of up to 500 characters for the link's page and mail.
     #[serde(default)]
     pub message: String,
-    /// Send the link to these e-mail addresses, at most 10.
+    /// Send the link to these e-mail addresses, at most 10. Each may have a name, as in `Rita Roe <rita@example.org>`.
     #[serde(default)]
     pub recipients: Vec<String>,
     /// Only the recipients can use the link, after they have entered a code that is sent to them.
@@ -214,5 +214,8 @@ pub struct CreatedShare {
 
 #[derive(Serialize, JsonSchema)]
 pub struct ShareList {
+    /// The links that have not ended.
     pub shares: Vec<ShareSummary>,
+    /// The latest links that have expired or were revoked.
+    pub ended: Vec<ShareSummary>,
 }

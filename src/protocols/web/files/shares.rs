@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use argosy_auth::SelfServiceError;
-use argosy_auth::shares::{NewShare, link_owner, owned_by};
+use argosy_auth::shares::{NewShare, ended_links, link_owner, owned_by, parse_recipients};
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::shares::{FolderContents, ShareSummary, ShareTarget, SharedFile, SharedVersion};
 use argosy_model::endpoints::web_url;
@@ -47,7 +47,8 @@ pub(super) async fn handle(
     match (&head.method, rest.strip_prefix('/')) {
         (&Method::GET | &Method::HEAD, None) => {
             let shares = list(connection, session).map_err(error_response)?;
-            Ok(response::json(StatusCode::OK, &ShareList { shares }))
+            let ended = list_ended(connection, session).map_err(error_response)?;
+            Ok(response::json(StatusCode::OK, &ShareList { shares, ended }))
         }
         (&Method::POST, None) => create(connection, session, head, read_json(body).await?).await,
         (&Method::DELETE, Some(id)) => {
@@ -70,6 +71,20 @@ pub fn list(connection: &Connection, session: &Session) -> Result<Vec<ShareSumma
     let mut shares: Vec<_> = shares.filter(|share| now < share.expires_at).collect();
     shares.sort_by_key(|share| std::cmp::Reverse(share.created_at));
     Ok(shares.iter().map(|share| share.summary(&view, now)).collect())
+}
+
+/// Returns the links of the session's account that have expired or were revoked, the latest first.
+pub fn list_ended(connection: &Connection, session: &Session) -> Result<Vec<ShareSummary>, SelfServiceError> {
+    let node = &connection.service.node;
+    let view = (node.views)();
+    let now = node.clock.now();
+    link_owner(&view, session)?;
+
+    let expired = owned_by(&view, session).filter(|share| share.expires_at <= now);
+    let mut ended = Vec::from_iter(expired.map(|share| share.summary(&view, now)));
+    ended.extend(ended_links(&view, session).map(|ended| ended.summary(&view)));
+    ended.sort_by(|a, b| b.expires_at.cmp(&a.expires_at));
+    Ok(ended)
 }
 
 /// Returns the attributes by which a link recognizes its file.
@@ -124,7 +139,7 @@ async fn create(
     connection: &Connection,
     session: &Arc<Session>,
     head: &Parts,
-    mut request: CreateShare,
+    request: CreateShare,
 ) -> Result<Response, ErrorResponse> {
     let _busy = connection.mark_busy();
     if !connection.http_settings().web_client {
@@ -144,8 +159,10 @@ async fn create(
         _ => None,
     };
 
-    request.recipients.sort();
-    request.recipients.dedup();
+    let mut recipients = Vec::from_iter(request.recipients.iter().flat_map(|list| parse_recipients(list)));
+    recipients.sort();
+    recipients.dedup();
+
     let default_uses = matches!(request.kind, ShareKind::Upload).then_some(DEFAULT_SHARE_UPLOADS);
     let new = NewShare {
         path: shared_ancestor(&paths),
@@ -155,7 +172,7 @@ async fn create(
         password: request.password.map(Zeroizing::new),
         max_uses: request.max_uses.map(NonZeroU32::get).or(default_uses),
         message: request.message,
-        recipients: request.recipients,
+        recipients,
         restricted: request.restricted,
     };
     let node = &connection.service.node;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use argosy_auth::self_service::{check_not_locked, key_fingerprint};
 use argosy_auth::totp::TotpUser;
+use argosy_auth::{OtherAccess, describe_effects};
 use argosy_auth::{PasswordChangeError, PasswordChoice, SelfServiceError};
 use argosy_model::catalog::AuthorizedKey;
 use argosy_model::catalog::tables::shares::ShareSummary;
@@ -33,12 +34,7 @@ use crate::uri::Query;
 use crate::web_session::WebSession;
 
 /// Confirmation messages, keyed by the value of `?done=`.
-const SUCCESS_MESSAGES: [(&str, &str); 7] = [
-    (
-        "password",
-        "Your password was changed, and all other sessions that used the old password were signed out. Your \
-             SSH keys and tokens still work, so delete any that you don’t recognize.",
-    ),
+const SUCCESS_MESSAGES: [(&str, &str); 6] = [
     ("key", "SSH key added."),
     ("key-deleted", "SSH key deleted."),
     ("token-deleted", "Token deleted."),
@@ -230,6 +226,11 @@ impl<'a> AccountContext<'a> {
         render(&page, status)
     }
 
+    fn other_access(&self) -> OtherAccess {
+        let node = &self.connection.service.node;
+        OtherAccess::of(&(node.views)(), self.guard.session().account(), node.clock.now())
+    }
+
     /// Renders the page with a validation error.
     pub(super) async fn render_invalid(&self, message: &str, form: &Query) -> Response {
         self.render_page(StatusCode::UNPROCESSABLE_ENTITY, Notice::Error(message), form)
@@ -252,6 +253,22 @@ pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
     };
     let query = Query::parse(head.uri.query()).unwrap_or_default();
     let done = field(&query, "done");
+    if done == "password" {
+        let count = |name| field(&query, name).parse().unwrap_or(0);
+        let revoked = OtherAccess {
+            keys: count("keys"),
+            tokens: count("tokens"),
+            links: count("links"),
+        };
+        let text = format!(
+            "Your password was changed. {}",
+            describe_effects(revoked, context.other_access())
+        );
+        return context
+            .render_page(StatusCode::OK, Notice::Success(&text), &Query::default())
+            .await;
+    }
+
     let message = SUCCESS_MESSAGES.iter().find(|(key, _)| *key == done);
     let notice = message.map_or(Notice::None, |(_, text)| Notice::Success(text));
     context.render_page(StatusCode::OK, notice, &Query::default()).await
@@ -297,12 +314,11 @@ pub(super) async fn post(connection: &Connection, head: &Parts, body: &mut Incom
 async fn change_password(context: &AccountContext<'_>, form: &Query) -> Response {
     let connection = context.connection;
     let account = context.guard.session().account().clone();
-    let empty_form = Query::default();
 
     let new = Zeroizing::new(field(form, "new"));
     if *new != field(form, "confirmation") {
         let message = "The new passwords don’t match. Your password wasn’t changed.";
-        return context.render_invalid(message, &empty_form).await;
+        return context.render_invalid(message, form).await;
     }
 
     let old = Zeroizing::new(field(form, "password"));
@@ -311,21 +327,19 @@ async fn change_password(context: &AccountContext<'_>, form: &Query) -> Response
         revokes_keys_and_tokens: form.get("keep_keys_and_tokens").is_none(),
         keeps_links: form.get("keep_links").is_some(),
     };
+    let before = context.other_access();
     let principal = match auth::change_password(connection, account.as_str(), old, new, second_factor, choice).await {
         Ok(principal) => principal,
         Err(PasswordChangeError::Auth(error)) => {
             auth::record_failed_password(connection, account.as_str(), (&error).into());
             return context
-                .render_invalid(
-                    "The current password is incorrect. Your password wasn’t changed.",
-                    &empty_form,
-                )
+                .render_invalid("The current password is incorrect. Your password wasn’t changed.", form)
                 .await;
         }
         Err(PasswordChangeError::Policy(violations)) => {
             let violations = violations.join("; it ");
             let message = format!("The new password {violations}. Your password wasn’t changed.");
-            return context.render_invalid(&message, &empty_form).await;
+            return context.render_invalid(&message, form).await;
         }
         Err(PasswordChangeError::Unavailable(reason)) => {
             tracing::warn!(%account, reason, "failed to change a password");
@@ -339,7 +353,9 @@ async fn change_password(context: &AccountContext<'_>, form: &Query) -> Response
         }
     };
 
-    match sign_in::start_session(connection, &principal, "password", "/account?done=password").await {
+    let OtherAccess { keys, tokens, links } = before.without(context.other_access());
+    let next = format!("/account?done=password&keys={keys}&tokens={tokens}&links={links}");
+    match sign_in::start_session(connection, &principal, "password", &next).await {
         Ok(response) => response,
         Err(LoginError::TooManySessions(_) | LoginError::Rejected(_)) => redirect("/sign-in"),
     }

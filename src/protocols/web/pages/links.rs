@@ -47,6 +47,8 @@ struct CredentialsSetPage<'a> {
     layout: Layout<'a>,
     link: &'a Link,
     has_password: bool,
+    /// What has ended with the old password, if there was one.
+    effects: Option<String>,
     endpoints: Vec<Endpoint>,
 }
 
@@ -154,9 +156,10 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
         Err(SelfServiceError::Invalid("The passwords don’t match".into()))
     };
 
-    if let Err(error) = result {
-        return form(account_api::error_status(&error).0, Some(format!("{error}.")));
-    }
+    let effects = match result {
+        Ok(effects) => effects,
+        Err(error) => return form(account_api::error_status(&error).0, Some(format!("{error}."))),
+    };
 
     let view = (node.views)();
     let groups = inherit::group_names(&view, Some(link.account.clone()));
@@ -164,6 +167,7 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
         layout: Layout::new(connection, None),
         link: &link,
         has_password,
+        effects,
         endpoints: endpoints::for_account(&view, &link.account.name, &groups, &requested_host(head)),
     };
     render(&page, StatusCode::OK)

@@ -12,10 +12,13 @@ use crate::connection::Connection;
 use crate::limits::{MAX_OVERVIEW_FOLDERS, MAX_OVERVIEW_ROWS, OVERVIEW_TIMEOUT};
 use crate::session_cache::SessionGuard;
 
+/// Number of the latest entries of an outbox among which those that wait are searched.
+const MAX_EXAMINED_ROWS: usize = 100;
+
 /// A list that cannot be read in time is left out, so that the folder is still shown.
 #[derive(Default)]
 pub(super) struct Overview {
-    /// The outboxes that are not empty.
+    /// The outboxes in which something waits, or may wait among the older entries.
     pub(super) outboxes: Vec<Outbox>,
     /// The latest uploads, wherever they are now.
     pub(super) uploads: Vec<TrackedFile>,
@@ -25,6 +28,7 @@ pub(super) struct Overview {
 /// A folder from which the account only downloads.
 pub(super) struct Outbox {
     pub(super) path: VirtualPath,
+    /// The latest entries that the account has not downloaded.
     pub(super) newest: Vec<Entry>,
     /// The number of all its entries.
     pub(super) count: usize,
@@ -65,7 +69,7 @@ impl Overview {
         let (listings, sent) = join(join_all(listings), sent).await;
 
         let mut outboxes = Vec::from_iter(listings.into_iter().flatten().flatten());
-        outboxes.retain(|outbox| outbox.count > 0);
+        outboxes.retain(|outbox| !outbox.newest.is_empty() || outbox.count > MAX_EXAMINED_ROWS);
 
         let mut uploads = sent.ok().flatten().unwrap_or_default().files;
         uploads.truncate(MAX_OVERVIEW_ROWS);
@@ -104,9 +108,20 @@ impl Outbox {
         let page = load_page(&context, entries, &options).await?;
 
         // A listing starts with its folders, however old they are.
-        let mut newest = page.rows;
-        newest.sort_by_key(|entry| std::cmp::Reverse(entry.attributes.modified));
-        newest.truncate(MAX_OVERVIEW_ROWS);
+        let mut rows = page.rows;
+        rows.sort_by_key(|entry| std::cmp::Reverse(entry.attributes.modified));
+        rows.truncate(MAX_EXAMINED_ROWS);
+
+        let mut newest = Vec::new();
+        for entry in rows {
+            let file = path.join(&entry.name).map_err(|_| VfsError::NotFound)?;
+            if !connection.vfs.was_downloaded(session, &file, &entry.attributes).await {
+                newest.push(entry);
+            }
+            if newest.len() == MAX_OVERVIEW_ROWS {
+                break;
+            }
+        }
 
         Ok(Self {
             path,

@@ -2,23 +2,38 @@
 //!
 //! It names no transfer or other account. The script `shares.js` creates the links.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use argosy_api::files::{TrackedFile, TrackedFiles, TrackingState};
-use argosy_model::catalog::tables::shares::ShareSummary;
+use argosy_auth::shares::owned_by;
+use argosy_model::catalog::tables::shares::{Share, ShareSummary, SharedFile};
 use argosy_model::clock::UnixMillis;
+use argosy_session::Session;
+use argosy_vfs::VfsError;
 use askama::Template;
+use futures_util::{StreamExt, stream};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
+use tokio::time::sleep;
 
 use super::account::AccountContext;
 use super::html::{Layout, display_name, render};
 use super::{field, redirect};
 use crate::connection::Connection;
+use crate::files::archive::plan::collect_items;
+use crate::files::shares::current_version;
+use crate::limits::OVERVIEW_TIMEOUT;
 use crate::response::Response;
 use crate::{account_api, files};
 
 /// The path of the page.
 pub(super) const PATH: &str = "/account/sent";
+
+/// Maximum number of sent files that the page looks for on their storage, and how many at a time.
+const MAX_CHECKED_FILES: usize = 500;
+const CONCURRENT_CHECKS: usize = 8;
 
 #[derive(Template)]
 #[template(path = "sent.html")]
@@ -26,7 +41,10 @@ struct SentPage<'a> {
     layout: Layout<'a>,
     account: &'a str,
     is_partner: bool,
+    /// The links, those that have ended last.
     shares: Vec<ShareSummary>,
+    /// The ID of a link and the path, for each file that is no longer as it was sent.
+    gone: BTreeSet<(String, String)>,
     /// `None` if they cannot be listed at the moment.
     uploads: Option<TrackedFiles>,
     revoked: bool,
@@ -37,6 +55,77 @@ impl SentPage<'_> {
     fn status(&self, file: &TrackedFile) -> &'static str {
         status(file, self.is_partner)
     }
+
+    fn is_gone(&self, share: &ShareSummary, path: &str) -> bool {
+        self.gone.contains(&(share.id.clone(), path.to_owned()))
+    }
+}
+
+fn has_ended(share: &ShareSummary) -> bool {
+    ["expired", "revoked"].contains(&share.state.as_str())
+}
+
+/// Returns the files and folders that the newest links no longer serve.
+async fn find_gone(connection: &Connection, session: &Arc<Session>) -> BTreeSet<(String, String)> {
+    let node = &connection.service.node;
+    let view = (node.views)();
+    let mut shares = Vec::from_iter(owned_by(&view, session).filter(|share| node.clock.now() < share.expires_at));
+    shares.sort_by_key(|share| std::cmp::Reverse(share.created_at));
+
+    let mut checks = Vec::new();
+    for share in shares {
+        let files = share.target.files();
+        checks.extend(files.iter().map(|file| check(connection, session, share, Some(file))));
+        if files.is_empty() {
+            checks.push(check(connection, session, share, None));
+        }
+    }
+    checks.truncate(MAX_CHECKED_FILES);
+
+    let results = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS);
+    let results: Vec<_> = results.take_until(sleep(OVERVIEW_TIMEOUT)).collect().await;
+    results.into_iter().flatten().collect()
+}
+
+/// Returns the entry of [`SentPage::gone`] if `file`, or else the folder of `share`, is gone.
+async fn check(
+    connection: &Connection,
+    session: &Arc<Session>,
+    share: &Share,
+    file: Option<&SharedFile>,
+) -> Option<(String, String)> {
+    let path = file.map_or(&share.path, |file| &file.path);
+    let is_there = match file {
+        Some(file) => current_version(connection, session, path)
+            .await
+            .map(|version| version == file.version),
+        None => has_contents(connection, session, share).await,
+    };
+
+    let is_gone = matches!(is_there, Ok(false) | Err(VfsError::NotFound | VfsError::IsFolder));
+    is_gone.then(|| {
+        (
+            share.id.to_string(),
+            String::from_utf8_lossy(path.as_bytes()).into_owned(),
+        )
+    })
+}
+
+/// Returns whether the folder of `share` still has all files that were sent.
+async fn has_contents(connection: &Connection, session: &Arc<Session>, share: &Share) -> Result<bool, VfsError> {
+    let Some(contents) = &share.contents else {
+        return connection
+            .vfs
+            .attributes(session, &share.path, false)
+            .await
+            .map(|_| true);
+    };
+
+    let items = collect_items(&connection.vfs, session, vec![share.path.clone()]).await;
+    let items = items.map_err(|(_, error)| error)?;
+    let files = items.iter().filter(|item| !item.is_folder);
+    let sent = files.filter(|item| contents.contains(&item.path, item.listed_version()));
+    Ok(sent.count() >= contents.file_count())
 }
 
 fn parse_time(text: &str) -> UnixMillis {
@@ -98,10 +187,13 @@ pub(super) async fn handle(connection: &Connection, head: &Parts, body: &mut Inc
 
     let after = head.uri.query().and_then(|query| query.strip_prefix("after="));
     let uploads = connection.vfs.sent_files(session, after).await;
-    let shares = match after {
-        Some(_) => Vec::new(),
-        None => files::shares::list(connection, session).unwrap_or_default(),
-    };
+    let mut shares = Vec::new();
+    let mut gone = BTreeSet::new();
+    if after.is_none() {
+        shares.extend(files::shares::list(connection, session).unwrap_or_default());
+        shares.extend(files::shares::list_ended(connection, session).unwrap_or_default());
+        gone = find_gone(connection, session).await;
+    }
 
     let account = session.effective_account(&(connection.service.node.views)());
     let is_partner = account.is_ok_and(|account| account.spec.partner.is_some());
@@ -111,6 +203,7 @@ pub(super) async fn handle(connection: &Connection, head: &Parts, body: &mut Inc
         account: session.account().as_str(),
         is_partner,
         shares,
+        gone,
         uploads,
         revoked: head.uri.query() == Some("revoked"),
         error,

@@ -67,6 +67,8 @@ pub(super) struct Config {
     /// The destinations, in the order of delivery.
     pub routes: Vec<Route>,
     pub endpoints: BTreeMap<Name, Endpoint>,
+    /// The character set of the names on the source's server, unless that is UTF-8.
+    pub source_charset: Option<&'static encoding_rs::Encoding>,
     /// The storage for the only copy of a file that a remote source gives out once.
     copy_storage: Option<Name>,
     /// The folder that holds the default archive.
@@ -253,6 +255,10 @@ impl Config {
             endpoints,
             copy_storage,
             archive_base: spec.default_archive_base(&view),
+            source_charset: view
+                .storages
+                .get(spec.source.storage.name())
+                .and_then(|storage| storage.spec.name_charset()),
             schedule,
             selector,
             slots: Arc::new(Semaphore::new(slots.max(1) as usize)),

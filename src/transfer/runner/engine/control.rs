@@ -104,9 +104,10 @@ impl TransferRun {
                 .resend(&config, &id, destination.as_deref(), actor)
                 .await
                 .map(TransferReply::Resending),
-            TransferCommand::Change { action, paths } => {
-                self.change(&config, action, paths).await.map(TransferReply::Changed)
-            }
+            TransferCommand::Change { action, paths, actor } => self
+                .change(&config, action, paths, actor)
+                .await
+                .map(TransferReply::Changed),
             TransferCommand::Release(request) => self.release(&config, &request).await.map(TransferReply::Changed),
         }
     }
@@ -114,7 +115,7 @@ impl TransferRun {
     async fn plan(&self, config: &Config) -> Result<TransferPlan, TransferError> {
         let is_known = |file: &SourceFile| {
             let key = FileKey::new(config.source_storage(), &file.path);
-            self.queue.is_recorded(key, file)
+            self.queue.is_recorded(key, file) || self.former_spelling(config, file).is_some()
         };
         let mut scan = config.selector.scan(&is_known).await.map_err(failed)?;
 
@@ -232,14 +233,20 @@ impl TransferRun {
         Ok(FilePage { files, next })
     }
 
-    async fn change(&self, config: &Config, action: FileAction, paths: Vec<VirtualPath>) -> Result<u64, TransferError> {
+    async fn change(
+        &self,
+        config: &Config,
+        action: FileAction,
+        paths: Vec<VirtualPath>,
+        actor: Option<String>,
+    ) -> Result<u64, TransferError> {
         let keys = self.keys_for(config, action, paths)?;
         let mut count = 0;
         for batch in keys.chunks(MAX_FILES) {
             let mut replies = Vec::new();
             for key in batch {
                 let (reply, receiver) = oneshot::channel();
-                self.queue.push(*key, Work::Change(action, reply));
+                self.queue.push(*key, Work::Change(action, actor.clone(), reply));
                 replies.push(receiver);
             }
             for reply in replies {

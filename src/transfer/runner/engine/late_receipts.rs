@@ -37,7 +37,7 @@ impl TransferRun {
                 {
                     // The attempt finds the receipt, and sends nothing.
                     self.queue
-                        .push(key, Work::Change(FileAction::Retry, oneshot::channel().0));
+                        .push(key, Work::Change(FileAction::Retry, None, oneshot::channel().0));
                 }
             }
         }

@@ -40,6 +40,8 @@ impl FileRow {
             original: release.original.clone(),
             tracking_id: tracking.map(|tracking| tracking.id.clone()),
             sender: tracking.and_then(|tracking| tracking.sender.clone()),
+            resent_by: self.file.resent_by.clone(),
+            is_own: false,
         })
     }
 }

@@ -123,6 +123,7 @@ impl TransferRun {
     pub(super) fn record_served(&self, config: &Config, file: &SourceFile, tracking: Option<&Tracking>) {
         let location = StoragePath::new(config.source_storage(), &file.path);
         (self.node.record)(Event::TransferSkipped {
+            skipped_by: None,
             file: self.describe(location, file.version.size, tracking),
             reason: "the file was renamed after its delivery; no destination gets it twice".to_owned(),
         });

@@ -7,6 +7,7 @@ use argosy_api::transfers::FileState;
 use argosy_delivery::Fault;
 use argosy_events::Event;
 use argosy_model::catalog::{StoragePath, TransferDestination, TransferTrigger};
+use argosy_model::path::VirtualPath;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -137,6 +138,9 @@ impl TransferRun {
         let skipped = Mutex::new(Notes::default());
         let held = Mutex::new(Notes::default());
         let is_known = |file: &SourceFile| {
+            let former = self.former_spelling(config, file);
+            let file = former.as_ref().unwrap_or(file);
+
             let key = FileKey::new(storage, &file.path);
             let queue = &self.queue;
             let is_known = queue.see(key, file);
@@ -205,6 +209,24 @@ impl TransferRun {
 
         self.status.set_scanning(false);
         Ok(snapshot)
+    }
+
+    /// Returns `file` with the server's own bytes in its name, if it was finished so before the storage got a `name_charset`.
+    pub(super) fn former_spelling(&self, config: &Config, file: &SourceFile) -> Option<SourceFile> {
+        let charset = config.source_charset?;
+        let folder = &config.spec.source.path;
+        let name = str::from_utf8(file.path.relative_to(folder)?).ok()?;
+        if name.is_ascii() {
+            return None;
+        }
+
+        let former = SourceFile {
+            path: VirtualPath::resolve(folder, &charset.encode(name).0).ok()?,
+            ..file.clone()
+        };
+        let key = FileKey::new(config.source_storage(), &former.path);
+        let is_finished = matches!(self.queue.state(key), Some(FileState::Kept | FileState::Skipped));
+        (is_finished && self.queue.is_recorded(key, &former)).then_some(former)
     }
 
     fn end_run(&self, cause: RunCause) {

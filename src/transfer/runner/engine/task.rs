@@ -59,9 +59,9 @@ pub(super) fn run(
             Work::Settle(work) => task.settle(&work.0, work.1).boxed().await?,
             Work::Resume => task.resume().await?,
             Work::Sweep(path, id) => task.sweep(path, &id).await?,
-            Work::Change(action, reply) => {
+            Work::Change(action, actor, reply) => {
                 return task
-                    .change(action)
+                    .change(action, actor)
                     .await
                     .map(|is_changed| task.reply(reply, is_changed));
             }
@@ -474,7 +474,7 @@ impl<'a> Task<'a> {
         let is_free = matches!(self.run.queue.state(self.key), None | Some(FileState::Skipped));
         if is_free && !is_retry {
             self.run.save_file(self.key, Some(&row)).await?;
-        } else if !is_retry || !self.change(FileAction::Retry).boxed().await? {
+        } else if !is_retry || !self.change(FileAction::Retry, None).boxed().await? {
             return Ok(false);
         }
         (self.run.node.record)(Event::TransferResending {
@@ -493,7 +493,7 @@ impl<'a> Task<'a> {
     }
 
     /// Returns whether `action` still applied to the file.
-    async fn change(&self, action: FileAction) -> Result<bool, StateError> {
+    async fn change(&self, action: FileAction, actor: Option<String>) -> Result<bool, StateError> {
         let Some(attempt) = self.load().await? else {
             return Ok(false);
         };
@@ -516,7 +516,7 @@ impl<'a> Task<'a> {
                 record.release();
                 attempt.save(Some(&record)).await?;
             }
-            FileAction::Skip => attempt.skip(record).boxed().await?,
+            FileAction::Skip => attempt.skip(record, actor).boxed().await?,
             FileAction::Forget => {
                 attempt.forget_deliveries();
                 attempt.save(None).await?;

@@ -238,7 +238,7 @@ impl Walk<'_> {
             let path = child(folder, &name).unwrap_or_else(|| folder.clone());
             (self.visit)(Listed::Other(
                 path,
-                "has or contains a name that cannot be used safely on this server",
+                "has or contains a name that cannot be used safely on this server, or is not in its `name_charset`",
             ));
         }
 

@@ -20,6 +20,7 @@ pub(super) fn share(id: &str, expires_at: i64) -> Share {
         recipients: Vec::new(),
         restricted: false,
         contents: None,
+        activity: None,
         downloaded_at: None,
         account: name("alice"),
         path: VirtualPath::root(),
@@ -216,4 +217,71 @@ fn link_to_a_folder_ends_when_that_changes_partner() {
         let remaining = Vec::from_iter(fixture.catalog.view.operational.shares.all().keys().cloned());
         assert_eq!(remaining, [name("beside")]);
     }
+}
+
+#[test]
+fn limit_applies_to_each_file_and_an_archive_counts_for_all() {
+    let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
+    let mut contents = argosy_model::catalog::tables::shares::FolderContents::default();
+    for name in ["/a", "/b"] {
+        let version = argosy_model::catalog::tables::shares::ListedVersion {
+            size: 1,
+            modified: UnixMillis(0),
+            tag: 1,
+        };
+        contents.insert(&path(name), Some(version));
+    }
+    let link = Share {
+        target: ShareTarget::Folder,
+        contents: Some(contents),
+        activity: Some(Default::default()),
+        ..share("a", 200)
+    };
+
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(only(OperationalOp::Share(ShareOp::Create(Box::new(link)))));
+    for (file, is_allowed, remaining) in [
+        (Some("/a"), true, 2),
+        (None, true, 1),
+        (Some("/a"), false, 1),
+        (None, false, 1),
+        (Some("/b"), true, 0),
+    ] {
+        let operation = file.map_or(ShareOp::Use(name("a")), |file| ShareOp::UseFile(name("a"), path(file)));
+        let outcome = fixture.apply_as_root(only(OperationalOp::Share(operation)));
+        let share = &fixture.catalog.view.operational.shares.all()["a"];
+        assert_eq!(
+            (outcome == Outcome::Applied, share.remaining_uses()),
+            (is_allowed, Some(remaining))
+        );
+    }
+    fixture.check_restored();
+}
+
+#[test]
+fn latest_ended_links_are_kept_until_their_account_is_deleted() {
+    let mut fixture = Fixture::new();
+    fixture.apply_as_root(put("alice", account("files")));
+    for number in 0..101 {
+        let link = Share {
+            activity: Some(Default::default()),
+            ..share(&format!("link-{number:03}"), 1 << 40)
+        };
+        for operation in [ShareOp::Create(Box::new(link.clone())), ShareOp::Revoke(link.id)] {
+            assert_eq!(
+                fixture.apply_as_root(only(OperationalOp::Share(operation))),
+                Outcome::Applied
+            );
+        }
+    }
+
+    let shares = &fixture.catalog.view.operational.shares;
+    let ended = Vec::from_iter(shares.ended_of(&name("alice").into()));
+    assert!(shares.all().is_empty());
+    assert_eq!((ended.len(), ended[0].share.id.as_str()), (100, "link-001"));
+    assert_eq!(ended[0].summary(&fixture.catalog.view).state, "revoked");
+    fixture.check_restored();
+
+    fixture.apply_as_root(delete(Kind::Account, "alice"));
+    assert_eq!(fixture.catalog.view.operational.shares, Default::default());
 }

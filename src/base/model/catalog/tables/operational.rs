@@ -398,7 +398,7 @@ impl OperationalState {
                 pause.is_restore = *is_restore || self.may_be_copy();
                 changes.push(self.set_pause(Some(pause)));
                 self.journals.reset(changes);
-                self.shares.reset(changes);
+                self.shares.reset(at, changes);
                 self.file_records.reset(at, changes);
                 // The files have changed since these began.
                 changes.extend(self.moves.clone().keys().map(|id| self.moves.delete(id)));

@@ -169,7 +169,7 @@ impl Client {
     /// Publishes the parts on a store with conditional writes. If the target has changed, this gives the upload up.
     async fn complete_at_target(&self, keys: &Keys, record: &Record, condition: &Condition) -> Result<(), ObjectError> {
         let may_replace = *condition == Condition::Any;
-        let original = record.original.clone().filter(|_| may_replace);
+        let original = if may_replace { record.original.clone() } else { None };
         let doubt = Doubt::default();
         let completion = self.completion(&record.upload, &record.parts, &record.mark);
         let mut completion = completion.only_if(&original.map_or(Condition::Absent, Condition::Version));

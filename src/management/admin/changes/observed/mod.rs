@@ -1,5 +1,6 @@
 //! Adds to a review what the configuration cannot tell: what is in the folders, what the nodes allow, and what has expired.
 
+mod moved_ports;
 pub mod new_homes;
 pub mod pgp_recipients;
 pub mod released_files;
@@ -7,14 +8,16 @@ pub mod released_files;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
+use argosy_api::Problem;
 use argosy_api::findings::FindingCode as Code;
-use argosy_model::catalog::{Kind, Listings, ObjectKey, View};
+use argosy_model::catalog::{Kind, Listings, ObjectKey, Transaction, View};
 use argosy_review::{Change, Findings};
 use argosy_util::text::enumerate;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 
 use super::partner_folders::PartnerFolders;
+use crate::security::authn::Caller;
 use crate::{AdminApi, limits};
 
 /// Number of sources that are looked up at the same time.
@@ -34,6 +37,12 @@ impl Observation {
         let key = key.clone();
         Self { code, key, clause }
     }
+}
+
+/// Refuses a transaction because of what is in its folders or on its ports.
+pub async fn check(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
+    new_homes::check(api, caller, transaction).boxed().await?;
+    moved_ports::check(api, caller, transaction).boxed().await
 }
 
 /// Adds the observations about `change`, which creates the `folders`. The catalog must have authorized it.

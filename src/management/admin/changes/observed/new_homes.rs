@@ -65,7 +65,7 @@ pub async fn check(api: &AdminApi, caller: &Caller, transaction: &Transaction) -
         ProblemCode::Invalid,
         format!("{folder} already has files, which {key} would get"),
     );
-    let hint = "choose another folder; if the files are meant for it, add `--adopt-files` or the header `Argosy-Adopt-Files: true`";
+    let hint = "choose another folder; if the files are meant for it, adopt them (`--adopt-files`, or the header `Argosy-Adopt-Files: true`)";
     Err(problem.with_object(key.clone()).with_hint(hint))
 }
 

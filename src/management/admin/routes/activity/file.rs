@@ -102,7 +102,7 @@ async fn list(
     Ok(TrackedFiles { gaps, ..page })
 }
 
-async fn find(call: &Call, id: &str) -> Result<TrackedFile, Problem> {
+pub(crate) async fn find(call: &Call, id: &str) -> Result<TrackedFile, Problem> {
     let missing = || {
         Problem::new(
             ProblemCode::NotFound,

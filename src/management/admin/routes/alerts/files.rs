@@ -7,6 +7,7 @@ use argosy_api::files::{Delivery, LocationRole, TrackedFile, TrackingState};
 use argosy_events::tracking::FileCopy;
 use argosy_model::catalog::folders::{FolderUse, Role};
 use argosy_model::catalog::tables::alerts::Alert;
+use argosy_model::catalog::tables::change_requests::{ADMINISTRATOR_SENDER, Person};
 use argosy_model::catalog::{
     CronSchedule, Kind, Object, ObjectKey, Operation, StoragePath, Transfer, TransferDestination, TransferMode, View,
 };
@@ -30,7 +31,11 @@ pub(crate) fn present(call: &Call, files: &mut [TrackedFile]) {
 
     for file in files {
         redact_file(&call.caller, &reader.view, file);
-        file.explanation = explainer.explain(file);
+        let mut explanation = explainer.explain(file);
+        if let Some(explanation) = &mut explanation {
+            note_own_file(call, explanation, file);
+        }
+        file.explanation = explanation;
 
         // The files of a deleted partner have been moved aside without an event for each.
         for copy in &mut file.copies {
@@ -38,6 +43,32 @@ pub(crate) fn present(call: &Call, files: &mut [TrackedFile]) {
                 copy.location = kept;
             }
         }
+    }
+}
+
+/// Returns whether the caller may not release a file of `transfer` that has one of `senders`.
+pub(crate) fn is_own_file(call: &Call, transfer: &Name, senders: &[String]) -> bool {
+    let view = call.node.view();
+    let person = Person::of(&view, &call.caller.actor);
+    let transfer = view.transfers.get(transfer);
+
+    transfer.is_some_and(|transfer| transfer.spec.require_release)
+        && senders.iter().any(|sender| person.may_have_sent(&view, sender))
+}
+
+/// Lists `file` in `explanation` if that offers a release which the caller would be refused.
+pub(super) fn note_own_file(call: &Call, explanation: &mut Explanation, file: &TrackedFile) {
+    let renamers = file
+        .renamed_by
+        .iter()
+        .chain(&file.resent_by)
+        .map(|name| format!("{ADMINISTRATOR_SENDER}{name}"));
+    let senders = Vec::from_iter(renamers.chain(file.sender.clone()));
+
+    let mut remedies = explanation.remedies.iter();
+    if remedies.any(|remedy| remedy.action == RemedyAction::Release && is_own_file(call, &remedy.object.name, &senders))
+    {
+        explanation.own_files.push(file.id.clone());
     }
 }
 
@@ -396,11 +427,12 @@ impl<'a> Explainer<'a> {
         let transfer = pending.transfer;
 
         // Such a file would not move after an outage either.
-        let untaken = [Cause::Held, Cause::Incomplete, Cause::Unmatched, Cause::TemporaryName];
+        let untaken = [Cause::Incomplete, Cause::Unmatched, Cause::TemporaryName];
         if let Some(explanation) = self.by_alert(&place, &untaken, &[]) {
             return Some(explanation);
         }
 
+        // The alert about a hold can outlast the release, so only the file's own events count.
         if pending.is_held() {
             return Some(self.held(pending));
         }
@@ -414,8 +446,8 @@ impl<'a> Explainer<'a> {
         }
 
         let causes: &[Cause] = match place.reason {
-            Some(_) => &[Cause::Failed, Cause::Held],
-            None => &[Cause::Held, Cause::Incomplete],
+            Some(_) => &[Cause::Failed],
+            None => &[Cause::Incomplete],
         };
         self.by_alert(&place, causes, &[pending.transfer_key()])
     }

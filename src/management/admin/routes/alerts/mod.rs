@@ -3,6 +3,7 @@
 pub(crate) mod files;
 mod retry;
 
+use argosy_api::alerts::Cause;
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::alerts::{AlertFilter, AlertState, Alerts, DismissAlerts, ListAlerts, MAX_ALERTS};
@@ -19,9 +20,11 @@ use argosy_partners::scope::Scopes;
 use argosy_reports::alerts::Files;
 use argosy_util::task::blocking;
 
+pub(crate) use self::retry::OperatorTests;
 use crate::limits;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{current_view, find};
+use crate::routes::activity::file;
 use crate::routes::login::commit_problem;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -45,7 +48,21 @@ async fn list(call: Call, ListAlerts { filter }: ListAlerts) -> Result<Alerts, P
         let _permit = permit;
         select(&reader, &filter, has_quorum)
     });
-    selected.await.map_err(Problem::internal)
+    let mut alerts = selected.await.map_err(Problem::internal)?;
+
+    note_own_files(&call, &mut alerts.alerts).await;
+    Ok(alerts)
+}
+
+/// Marks the held files that the caller may not release. The release checks that again.
+pub(crate) async fn note_own_files(call: &Call, alerts: &mut [argosy_api::alerts::Alert]) {
+    for alert in alerts.iter_mut().filter(|alert| alert.cause == Cause::Held) {
+        for id in alert.files.iter().filter_map(|file| file.id.as_deref()) {
+            if let Ok(file) = file::find(call, id).await {
+                files::note_own_file(call, &mut alert.explanation, &file);
+            }
+        }
+    }
 }
 
 fn select(reader: &AlertReader, filter: &AlertFilter, has_quorum: bool) -> Alerts {

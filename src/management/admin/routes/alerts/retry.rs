@@ -1,5 +1,7 @@
 //! Tries the server or the failed files of an alert again. It never starts a run, and never sends a file that is in doubt.
 
+use argosy_model::clock::UnixMillis;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +36,27 @@ const DEADLINE: Duration = Duration::from_secs(90);
 const CONCURRENT_ALERTS: usize = 32;
 /// Number of the transfers of one alert that are contacted at the same time.
 const CONCURRENT_TRANSFERS: usize = 8;
+
+/// Minimum time between two tests of a server by operators.
+const OPERATOR_TEST_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// When an operator has last had each server tested through this node.
+#[derive(Default)]
+pub(crate) struct OperatorTests(Mutex<BTreeMap<ObjectKey, UnixMillis>>);
+
+impl OperatorTests {
+    /// Counts a test of the subject of `alert`, unless there has been one recently and since the alert began.
+    fn admit(&self, alert: &Alert, now: UnixMillis) -> bool {
+        let mut tests = self.0.lock();
+        tests.retain(|_, at| now < *at + OPERATOR_TEST_INTERVAL);
+        if tests.get(&alert.subject).is_some_and(|at| *at >= alert.since) {
+            return false;
+        }
+
+        tests.insert(alert.subject.clone(), now);
+        true
+    }
+}
 
 struct Retrier {
     call: Call,
@@ -135,10 +158,13 @@ impl Retrier {
         if self.may_test {
             self.test_server(alert).await?;
         } else if needs_test {
-            return Err(refuse(
-                "the server was not tried, because you may not test it",
-                "ask an owner of the cluster",
-            ));
+            if !self.call.operator_tests.admit(alert, self.call.node.clock.now()) {
+                return Err(refuse(
+                    "an operator has tried the server within the last hour, and further attempts could lock our user there",
+                    "wait, or ask an owner of the cluster",
+                ));
+            }
+            self.test_server(alert).await?;
         }
 
         let mut requests = Vec::new();
@@ -284,7 +310,11 @@ impl Retrier {
     /// Retries the files at `paths`, or all failed ones if there are none, and returns their number.
     async fn retry_paths(&self, transfer: &Name, paths: Vec<VirtualPath>) -> Result<u64, Problem> {
         let action = FileAction::Retry;
-        let command = TransferCommand::Change { action, paths };
+        let command = TransferCommand::Change {
+            action,
+            paths,
+            actor: None,
+        };
 
         match execute_and_record(&self.call, transfer, action.as_str(), command).await? {
             TransferReply::Changed(count) => Ok(count),

@@ -12,7 +12,7 @@ use argosy_api::transfers::{
 use argosy_api::{Problem, ProblemCode};
 use argosy_audit::tracking::{Scope, Topic};
 use argosy_events::Event;
-use argosy_model::catalog::tables::change_requests::Person;
+use argosy_model::catalog::tables::change_requests::{ADMINISTRATOR_SENDER, Person};
 use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -195,6 +195,7 @@ async fn status(call: Call, GetTransferStatus { name }: GetTransferStatus) -> Re
     let nodes = call.node.call_all(REPORTS_ROUTE, &wanted, limits::PEER_DEADLINE).await;
     let mut status = describe(&view, &transfer, &nodes, call.caller.rights.role, call.node.clock.now());
     alerts::add_to_transfers(&call, std::slice::from_mut(&mut status));
+    alerts::note_own_files(&call, &mut status.alerts).boxed().await;
     add_history(&call, std::slice::from_mut(&mut status)).await;
     add_expected_files(&call, std::slice::from_mut(&mut status)).await;
     Ok(status)
@@ -341,7 +342,17 @@ async fn list(call: Call, ListTransferFiles { name, filter, page }: ListTransfer
         after: page.after,
     };
     match execute(&call, &name, command).await? {
-        TransferReply::Files(page) => Ok(page),
+        TransferReply::Files(mut page) => {
+            for held in page.files.iter_mut().filter_map(|file| file.held.as_mut()) {
+                let resender = held
+                    .resent_by
+                    .iter()
+                    .map(|name| format!("{ADMINISTRATOR_SENDER}{name}"));
+                let senders = Vec::from_iter(resender.chain(held.sender.clone()));
+                held.is_own = alerts::files::is_own_file(&call, &name, &senders);
+            }
+            Ok(page)
+        }
         _ => Err(wrong_reply()),
     }
 }
@@ -372,7 +383,8 @@ async fn change(call: Call, name: Name, selection: FileSelection, action: FileAc
             person: Person::of(&call.node.view(), &call.caller.actor),
         }))
     } else {
-        TransferCommand::Change { action, paths }
+        let actor = Some(call.caller.to_string());
+        TransferCommand::Change { action, paths, actor }
     };
     match execute_and_record(&call, &name, action.as_str(), command).await? {
         TransferReply::Changed(count) => Ok(Count { count }),

@@ -41,6 +41,7 @@ pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerSummary {
         role: caller.rights.role.into(),
         tenants: caller.tenants().map(|tenants| tenants.iter().cloned().collect()),
         has_tenants: !view.tenants.is_empty(),
+        time_zone: view.settings().time_zone,
         has_approval: view.has_approval(),
         file_content: has_file_content(&view, &caller.actor),
         credential: caller.credential_type().to_owned(),

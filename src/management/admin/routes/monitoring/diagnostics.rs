@@ -276,7 +276,7 @@ fn explain(error: &AuthError, provider: &IdentityProvider) -> Message {
         (AuthError::Provider(_, ProviderError::Unsupported), _) => {
             return Message::hinted(
                 "this provider needs the user's password",
-                "add --password, or omit --user to test only the connection",
+                "give the password too (`--password`), or omit the user (`--user`) to test only the connection",
             );
         }
         (AuthError::UnknownAccount | AuthError::Provider(_, ProviderError::UnknownUser), source) => format!(

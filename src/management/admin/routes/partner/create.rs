@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::our_server;
 use crate::changes::build::{DesiredSpec, add_puts, build};
-use crate::changes::observed::new_homes;
+use crate::changes::observed;
 use crate::changes::partner_folders::{PartnerFolders, until};
 use crate::changes::plan;
 use crate::changes::planning::confirm_view;
@@ -84,7 +84,18 @@ async fn create(
         blueprint.warnings.extend(held);
     }
     blueprint.warnings.extend(dead_ends(view, &transaction, &request.name)?);
-    Box::pin(new_homes::check(call, &call.caller, &transaction)).await?;
+    observed::check(call, &call.caller, &transaction).await?;
+
+    for (name, spec) in &transaction.puts {
+        if let Spec::PgpKey(key) = spec
+            && key.private_key.is_none()
+        {
+            let fingerprint = &key.fingerprint;
+            let sentence =
+                format!("The OpenPGP key {name} has the fingerprint {fingerprint}; confirm it with the partner.");
+            blueprint.summary.push(sentence);
+        }
+    }
 
     let host = request.query.host.as_deref();
     let mut details = Onboarded {
@@ -111,6 +122,7 @@ async fn create(
     }
 
     let account = new_account(&transaction).map(|(name, account)| (name.clone(), account.clone()));
+    details.account = blueprint.login.and(account.as_ref()).map(|(name, _)| name.clone());
     let change = Change {
         transaction,
         request: call.fingerprint(&format!("onboard {}", request.name)).await?,

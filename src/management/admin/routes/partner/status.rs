@@ -77,6 +77,9 @@ async fn show(call: Call, GetPartnerStatus { name }: GetPartnerStatus) -> Result
     let (mut status, scope) = described.await.map_err(Problem::internal)?;
 
     status.gaps = gaps;
+    crate::routes::alerts::note_own_files(&call, &mut status.alerts)
+        .boxed()
+        .await;
     status.expected_files = due_times(&call, id, &scope).await;
 
     if is_auditor && let Err(problem) = check_audit(&call, call.caller.party().as_ref(), Allowance::Ordinary) {

@@ -113,7 +113,7 @@ async fn test(call: Call, TestPartner { name, options }: TestPartner) -> Result<
         let mut has_hidden = false;
         for (id, alert) in concerning
             .into_iter()
-            .filter(|(_, alert)| alert.state() == AlertState::Open)
+            .filter(|(_, alert)| alert.state() == AlertState::Open || is_about_server(alert.cause))
         {
             if facts.alerts.covers(&alert.subject) {
                 open.push(facts.alerts.describe(id, alert));
@@ -148,6 +148,10 @@ async fn test(call: Call, TestPartner { name, options }: TestPartner) -> Result<
     })
 }
 
+fn is_about_server(cause: Cause) -> bool {
+    matches!(cause, Cause::LoginRefused | Cause::Untrusted | Cause::Unreachable)
+}
+
 /// Returns whether `checks` have a newer result than `alert`.
 fn is_tested(alert: &Alert, checks: &[Check]) -> bool {
     let is_server = alert.cause.is_outage() && alert.cause != Cause::Full;
@@ -155,13 +159,13 @@ fn is_tested(alert: &Alert, checks: &[Check]) -> bool {
     alert.cause == Cause::Misconfigured || (is_server && checks.iter().any(has_result))
 }
 
-/// Converts an open alert. It does not fail the test, which is about whether further files can be exchanged.
+/// Converts an alert. It fails the test only if no further files can be exchanged with a server that was not tested.
 fn of_alert(alert: Alert) -> Check {
     let remedy = alert.explanation.remedies.first();
 
     Check {
         object: alert.subject,
-        result: Warning,
+        result: if is_about_server(alert.cause) { Failed } else { Warning },
         hint: remedy.map(|remedy| format!("run `{}`", remedy.command)),
         detail: alert.explanation.summary,
         steps: Vec::new(),
@@ -216,7 +220,7 @@ fn storages(view: &View, partner: &Name, scopes: &Scopes, scope: &Scope) -> BTre
 fn needs_owner(key: &ObjectKey, subject: &str) -> Check {
     let message = Message::hinted(
         format!("{subject} was not tested, because you may not do that"),
-        "ask an owner of the cluster to run the test",
+        "ask an owner of the cluster to run the test, or try a server that has an alert with `argosy alert retry`",
     );
     Check::new(key, Skipped, message)
 }

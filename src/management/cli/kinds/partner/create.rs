@@ -150,6 +150,9 @@ struct CreateArgs {
     /// Use this OpenPGP key of ours instead of generating one
     #[arg(long, value_name = "NAME")]
     our_pgp_key: Option<Name>,
+    /// Hold each file that we send until an administrator other than its sender releases it
+    #[arg(long)]
+    require_release: bool,
     /// Send and fetch files only at these times, such as `0 2 * * *`
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
@@ -219,6 +222,7 @@ impl CreateArgs {
             pgp: self.pgp,
             pgp_key: self.pgp_key_file.as_deref().map(read_pgp_key).transpose()?,
             our_pgp_key: self.our_pgp_key,
+            require_release: self.require_release,
             schedule: self.schedule,
             expect_by: self.expect_by,
             expect_name: self.expect_name,
@@ -301,6 +305,7 @@ async fn create(context: &Context, matches: &ArgMatches, spec: Fields) -> Result
         ));
     }
     if let Some(password) = &details.password {
+        lines.extend(details.account.iter().map(|name| format!("User name: {name}")));
         lines.push(format!("Password (shown only now; send it separately): {password}"));
     }
 

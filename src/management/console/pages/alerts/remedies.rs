@@ -164,10 +164,15 @@ fn held_files(alerts: &[Alert]) -> Vec<SourceFile> {
     for alert in alerts {
         let mut remedies = alert.explanation.remedies.iter();
         if let Some(remedy) = remedies.find(|remedy| remedy.action == RemedyAction::Release) {
-            held.extend(alert.files.iter().map(|file| SourceFile::new(remedy, file)));
+            let others = alert.files.iter().filter(|file| !is_own(&alert.explanation, file));
+            held.extend(others.map(|file| SourceFile::new(remedy, file)));
         }
     }
     held
+}
+
+fn is_own(explanation: &Explanation, file: &AlertFile) -> bool {
+    file.id.as_ref().is_some_and(|id| explanation.own_files.contains(id))
 }
 
 /// Returns the buttons in the order of the remedies. The first is the primary one, unless it only dismisses.
@@ -209,6 +214,12 @@ fn locate<'a>(file: &'a TrackedFile, remedy: &Remedy) -> Option<&'a StoragePath>
         return Some(source);
     }
 
+    // A resend is held where its copy is.
+    if matches!(remedy.action, RemedyAction::Release | RemedyAction::Skip) && file.resent_by.is_some() {
+        let archived = file.copies.iter().find(|copy| copy.role == LocationRole::Archived);
+        return archived.map(|copy| &copy.location);
+    }
+
     match locations[..] {
         [only] if matches!(remedy.action, RemedyAction::Rename | RemedyAction::Delete) => Some(only),
         _ => None,
@@ -234,6 +245,10 @@ fn on_object(ctx: &Context, explanation: &Explanation, remedy: &Remedy) -> Optio
     };
 
     match remedy.action {
+        RemedyAction::Edit if ctx.can_write(kind) && explanation.cause == Some(Cause::LoginRefused) => {
+            let page = crate::pages::server_password::href(kind, name);
+            Some(Button::link(label, url(&page, &[("back", ctx.here())])))
+        }
         RemedyAction::Edit if ctx.can_write(kind) => {
             Some(Button::link(label, url(&form_url(kind, name), &[("back", ctx.here())])))
         }
@@ -296,7 +311,9 @@ fn on_file(ctx: &Context, explanation: &Explanation, remedy: &Remedy, file: &Ale
         RemedyAction::Skip => change("skip").asking(format!(
             "Give up {name}? It stays in the source, and is ignored until it changes."
         )),
-        RemedyAction::Release => change("release").asking(format!("Release {name}? It is sent at once.")),
+        RemedyAction::Release if !is_own(explanation, file) => {
+            change("release").asking(format!("Release {name}? It is sent at once."))
+        }
         _ => return None,
     };
     Some(button)

@@ -52,6 +52,8 @@ pub struct Handover {
     pub result: String,
     /// The steps that failed.
     pub problems: Vec<String>,
+    /// The account that the password or the invitation is for, if the page shows several.
+    pub account: Option<String>,
     /// The generated password.
     pub password: Option<String>,
     /// The response to [`invite`].

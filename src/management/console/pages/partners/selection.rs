@@ -38,7 +38,7 @@ pub(super) async fn submit(ctx: Context) -> Result {
         "dismiss" => return dismiss_alerts(&ctx, &names).await,
         "enable" => Edit::enabled("Enable", true),
         "disable" => Edit::enabled("Disable", false),
-        "pause" => Edit::pause(&ctx.form)?,
+        "pause" => Edit::pause(&ctx)?,
         "resume" => Edit::resume(),
         _ => return Err(Error::invalid("choose an action")),
     };
@@ -74,8 +74,8 @@ impl Edit {
         Self { verb, fields }
     }
 
-    fn pause(form: &Fields) -> Result<Self> {
-        let until = pause::end(form)?.until;
+    fn pause(ctx: &Context) -> Result<Self> {
+        let until = pause::end(ctx)?.until;
         if until.is_some_and(|until| until <= Clock::system().now()) {
             return Err(Error::invalid("the end of the pause must be in the future"));
         }

@@ -101,6 +101,12 @@ struct PartnerPage<'a> {
 }
 
 impl PartnerPage<'_> {
+    /// Returns whether deleting the partner would also delete a transfer.
+    fn has_own_transfer(&self) -> bool {
+        let mut own = self.status.routes.iter().filter(|route| !route.shared);
+        own.any(|route| route.object.known().is_some_and(|key| key.kind == Kind::Transfer))
+    }
+
     /// Returns the short name of a source, step or destination.
     fn stage_name(&self, route: &FileRoute, stage: &str) -> String {
         let is_transfer = is_of_transfer(route);

@@ -229,6 +229,7 @@ fn read_answers(form: &Fields) -> Result<Answers> {
         answers.our_pgp_key = name_in(form, "our_pgp_key")?;
     }
 
+    answers.require_release = sends && form.has("require_release");
     if answers.via != Some(Via::Login) {
         answers.schedule = form.trimmed("schedule");
     }
@@ -390,6 +391,7 @@ async fn submit(ctx: Context) -> Result {
     let handover = Handover {
         result,
         problems,
+        account: reply.details.account.map(|name| name.to_string()),
         password: reply.details.password,
         invitation: reply.details.invitation,
     };

@@ -271,7 +271,7 @@ async fn gateways(ctx: &Context, kind: Kind) -> Result<Vec<GatewayStatus>> {
 }
 
 /// Returns the first value of `spec` at one of the space-separated `paths`, as text for a table.
-fn cell(spec: &Value, paths: &str) -> String {
+fn cell(ctx: &Context, spec: &Value, paths: &str) -> String {
     let mut values = paths.split(' ').map(|path| spec.at(path.trim_start_matches("spec.")));
     match values.find(|value| !value.is_null()).unwrap_or(&Value::Null) {
         Value::Bool(flag) => if *flag { "Yes" } else { "No" }.to_owned(),
@@ -280,7 +280,7 @@ fn cell(spec: &Value, paths: &str) -> String {
         Value::String(name) if ["spec.type", "spec.role", "spec.report", "spec.on_failure"].contains(&paths) => {
             choice_label(name)
         }
-        value => crate::html::time(value.text("")),
+        value => ctx.local_time(&value.text("")),
     }
 }
 
@@ -543,7 +543,7 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         properties(variant(&schema, &spec)).filter(|(name, field)| field.flag("readOnly") && !name.ends_with("_set"));
     let fact = |(name, _): (&String, _)| match &spec[name] {
         list if list.at("0").is_object() => (label(name), argosy_api::yaml::to_string(list)),
-        _ => (field_label(name), cell(&spec, name)),
+        _ => (field_label(name), cell(ctx, &spec, name)),
     };
 
     // These have a card or a drop zone.
@@ -611,6 +611,7 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
     }
 
     let submission: Submission = ctx.form.0.iter().chain(&ctx.query.0).cloned().collect();
+    let submission = submission.in_zone(&ctx.zone);
     let schema = edit_schema(kind, &shown);
     let mut state = FormState {
         kind,

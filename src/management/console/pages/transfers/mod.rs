@@ -211,7 +211,7 @@ async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Resu
             }
         }
         "pause" => {
-            let end = super::pause::end(&ctx.form)?;
+            let end = super::pause::end(&ctx)?;
             ctx.call(PauseTransfer { name, end }).await.map(|_| "Paused")?
         }
         "resume" => ctx.call(ResumeTransfer { name }).await.map(|_| "Resumed")?,

@@ -98,7 +98,7 @@ document.addEventListener('click', (event) => {
   if (row && event.target.type === 'checkbox') return rows.select(row, event.target.checked, event.shiftKey);
   // Ignore the second click of a double-click. The first one opened the item, so another row may be there now.
   if (row && event.detail > 1 && !event.target.closest('.select-cell')) return event.preventDefault();
-  const link = event.target.closest('main[data-folder] a[href]:not([download], [href^="/account"])');
+  const link = event.target.closest('main[data-folder] a[href]:not([href^="/account"])');
   const isPlainClick = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
   if (!link || !isPlainClick) {
     if (!row || link || !isPlainClick || String(getSelection())) return undefined;
@@ -108,6 +108,7 @@ document.addEventListener('click', (event) => {
     return undefined;
   }
   event.preventDefault();
+  if (link.dataset.file) return open({ kind: 'file', path: link.dataset.file }, link.href);
   if (!row || row.dataset.kind === 'folder') return navigate(link.href, null);
   const item = rows.item(row);
   if (!preview.canShow(item)) return open(item, link.href);

@@ -19,6 +19,7 @@ const FILES: &[(&str, &str)] = &[
     ("dialogs.js", include_str!("dialogs.js")),
     ("files.js", include_str!("files.js")),
     ("menu.js", include_str!("menu.js")),
+    ("missing.js", include_str!("missing.js")),
     ("preview.js", include_str!("preview.js")),
     ("queue.js", include_str!("queue.js")),
     ("rows.js", include_str!("rows.js")),

@@ -23,6 +23,9 @@ export const TUS_HEADER = { 'Tus-Resumable': '1.0.0' };
 /** Returns whether a failure is temporary, such as a lost connection or an unavailable node. */
 export const isRetryable = (error) => [0, 423, 429].includes(error.status) || error.status >= 500 && error.status !== 507;
 
+/** Returns the encoded path at which a chosen file is stored. */
+export const targetOf = (folder, relativePath) => folder + relativePath.split('/').map((part) => `/${encodeName(part)}`).join('');
+
 /** What the user can do after a failure, by its code. Such uploads are not repeated automatically. */
 const ADVICE = new Map([
   ['infected', 'It was not saved.'],
@@ -73,7 +76,7 @@ export class Queue extends EventTarget {
       this.#folders.clear();
     }
     for (const { relativePath, file } of entries) {
-      const target = folder + relativePath.split('/').map((part) => `/${encodeName(part)}`).join('');
+      const target = targetOf(folder, relativePath);
       this.jobs.push({ folder, target, file, bytes: file?.size || 0, name: relativePath, state: 'queued', sent: 0, attempts: 0, message: '' });
     }
     this.#emitChange();

@@ -107,7 +107,10 @@ export function enhance() {
     const date = new Date(time.dateTime);
     const pad = (number) => String(number).padStart(2, '0');
     time.textContent = `${date.getFullYear()}-${pad(date.getMonth() + 1)}-${pad(date.getDate())} ${pad(date.getHours())}:${pad(date.getMinutes())}`;
-    time.title = date.toLocaleString();
+    // A listing has no room for the zone.
+    const zone = new Intl.DateTimeFormat(undefined, { timeZoneName: 'short' }).formatToParts(date).at(-1).value;
+    if (!time.closest('td')) time.textContent += ` ${zone}`;
+    time.title = date.toLocaleString(undefined, { timeZoneName: 'short' });
   }
   showHint();
   updateSelection();

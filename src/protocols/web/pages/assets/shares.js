@@ -58,7 +58,7 @@ async function create({ kind, title, subject, getPaths, onOpen }) {
     ...(canMail ? [element('label', {}, restricted, ' Only these people, who confirm a mailed code')] : []),
     ...labeled('Expires after', lifetime),
     ...labeled('Password (optional)', password),
-    ...labeled(isUpload ? 'Maximum number of files' : 'Download limit (optional)', uses),
+    ...labeled(isUpload ? 'Maximum number of files' : 'Downloads of each file (optional)', uses),
     ...(isUpload ? labeled('Maximum size of each file, in MiB', size) : []));
   const details = element('details', { open: isUpload }, element('summary', {}, 'Expiry, password and limits'), options);
   details.addEventListener('invalid', () => (details.open = true), true);
@@ -75,7 +75,7 @@ async function create({ kind, title, subject, getPaths, onOpen }) {
       const paths = (await getPaths()).map((path) => decodePath(path) || '/');
       if (!isOpen()) return null;
       const body = { kind, paths, lifetime: `${lifetime.value}s`, password: password.value || null, max_uses: Number(uses.value) || null };
-      Object.assign(body, { message: message.value, recipients: to.value.split(/[\s,;]+/).filter(Boolean), restricted: restricted.checked });
+      Object.assign(body, { message: message.value, recipients: [to.value], restricted: restricted.checked });
       if (subject.querySelector('#share-later:checked')) body.include_later_files = true;
       if (isUpload) body.max_file_size = `${size.value}MiB`;
       return (await request('POST', `${API}/shares`, { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) })).json();

@@ -12,7 +12,7 @@ const RETRY_MS = 2000;
 const list = element('ul');
 const section = element('section', { class: 'unfinished', 'aria-labelledby': 'unfinished-title' },
   element('h2', { id: 'unfinished-title' }, 'Unfinished uploads'),
-  element('p', { class: 'note' }, 'Choose the same file again to continue where it stopped.'),
+  element('p', { class: 'note' }, 'Choose the same file or folder again to continue where it stopped.'),
   list);
 const rows = new Map();
 
@@ -21,6 +21,13 @@ export function init(chooseFile) {
   // Opening a folder replaces `main`.
   new MutationObserver(place).observe(document.body, { childList: true });
   for (const url of checkpoints.savedUrls()) load(url, chooseFile);
+}
+
+/** Adds a row, which `remove` finds by `key`. */
+export function add(key, row) {
+  rows.set(key, row);
+  list.append(row);
+  place();
 }
 
 /** Removes the row of an upload. */
@@ -68,9 +75,7 @@ function addRow(url, headers, chooseFile) {
     element('div', {}, nameElement(name), ' ', element('span', { class: 'note' }, `${formatSize(sent)} of ${formatSize(bytes)}`), progress),
     button('Resume', () => chooseFile(dirname(target))),
     button('Discard', () => discard(url)));
-  rows.set(url, row);
-  list.append(row);
-  place();
+  add(url, row);
 }
 
 async function discard(url) {

@@ -1,7 +1,8 @@
 // The upload panel, the file picker, and drag and drop of files and folders.
 
 import { element, nameElement, showDialog, notify, displayName } from './dialogs.js';
-import { Queue } from './queue.js';
+import * as missing from './missing.js';
+import { Queue, targetOf } from './queue.js';
 import { ACCOUNT, decodePath, formatSize } from './server.js';
 import * as unfinished from './unfinished.js';
 
@@ -28,6 +29,7 @@ export function init(getDropFolder, onDone) {
   queue.onConflict = promptConflict;
   queue.onContinue = unfinished.remove;
   unfinished.init((folder) => openPicker(folder, false));
+  missing.init(queue, openPicker);
   queue.addEventListener('change', scheduleRender);
   queue.addEventListener('idle', finish);
   queue.addEventListener('unauthorized', promptSignIn);
@@ -36,11 +38,14 @@ export function init(getDropFolder, onDone) {
   enableDragAndDrop(getDropFolder);
 }
 
-/** Opens the browser's picker for files, or for a folder if `pickFolder` is set, and uploads them to `folder`. */
-export function openPicker(folder, pickFolder) {
+/** Opens the browser's picker for files, or for a folder if `pickFolder` is set, and uploads the wanted ones to `folder`. */
+export function openPicker(folder, pickFolder, isWanted = () => true) {
   const input = element('input', { type: 'file', multiple: true, hidden: true, webkitdirectory: pickFolder });
   input.addEventListener('change', () => {
-    enqueue(folder, [...input.files].map((file) => ({ relativePath: file.webkitRelativePath || file.name, file })));
+    const chosen = [...input.files].map((file) => ({ relativePath: file.webkitRelativePath || file.name, file }));
+    const wanted = chosen.filter((entry) => isWanted(targetOf(folder, entry.relativePath)));
+    if (chosen.length && !wanted.length) notify('None of the missing files is among these.');
+    enqueue(folder, wanted);
     input.remove();
   });
   input.addEventListener('cancel', () => input.remove());

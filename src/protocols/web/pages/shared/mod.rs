@@ -52,6 +52,9 @@ use crate::{files, status, web_session};
 /// The start of the path of every link. The token follows.
 pub const PREFIX: &str = "/s/";
 
+const FILE_GONE: &str =
+    "This file is no longer available, because it was renamed, changed or deleted. Ask the sender for a new link.";
+
 #[derive(Template)]
 #[template(path = "shared.html")]
 struct SharedPage<'a> {
@@ -341,15 +344,6 @@ async fn download(
     let vfs = &connection.vfs;
     let _busy = connection.mark_busy();
 
-    if let [file] = share.target.files() {
-        return send_file(connection, head, guard, share, &file.path).await;
-    }
-
-    let is_folder = share.target == ShareTarget::Folder;
-    if is_folder && vfs.permissions(guard.session())?.leads_elsewhere(&share.path) {
-        return Err(AuthError::ShareMoved.into());
-    }
-
     let explain = |refusal: Refusal, message: &str| {
         if !refusal.is_file_gone() {
             return Err(refusal);
@@ -364,13 +358,32 @@ async fn download(
         ))
     };
 
+    if let [file] = share.target.files() {
+        let sent = send_file(connection, head, guard, share, &file.path).await;
+        return sent.or_else(|refusal| explain(refusal, FILE_GONE));
+    }
+
+    let is_folder = share.target == ShareTarget::Folder;
+    if is_folder && vfs.permissions(guard.session())?.leads_elsewhere(&share.path) {
+        return Err(AuthError::ShareMoved.into());
+    }
+
+    let used_up = |message: &str| Ok(page(connection, StatusCode::GONE, Some(share), Step::Start, message));
     if form.get("file").is_some() {
         let target = Target::parse(&field(form, "file")).ok();
         let path = target
             .and_then(|target| target.path.rebase(&VirtualPath::root(), &share.path))
             .ok_or(VfsError::NotFound)?;
+        if !share.allows_use(Some(&path)) {
+            return used_up("This file has been downloaded as often as the link allows.");
+        }
+
         let sent = send_file(connection, head, guard, share, &path).await;
-        return sent.or_else(|refusal| explain(refusal, "This file is no longer available."));
+        return sent.or_else(|refusal| explain(refusal, FILE_GONE));
+    }
+
+    if form.get("list").is_none() && !share.allows_use(None) {
+        return used_up("Some files have been downloaded as often as the link allows. Download the others one by one.");
     }
 
     let permit = connection
@@ -410,7 +423,12 @@ async fn download(
             );
         }
 
-        connection.service.node.authenticator.count_share_use(share).await?;
+        connection
+            .service
+            .node
+            .authenticator
+            .count_share_use(share, None)
+            .await?;
         let response = archive::respond(vfs, guard, permit, &roots, items);
         return Ok(completion::record(connection, share, None, response));
     }
@@ -494,7 +512,12 @@ async fn send_file(
             return Err(VfsError::NotFound.into());
         }
 
-        connection.service.node.authenticator.count_share_use(share).await?;
+        connection
+            .service
+            .node
+            .authenticator
+            .count_share_use(share, Some(path))
+            .await?;
         Ok(attributes)
     };
     let attributes = admitted.await.inspect_err(|_| file.suppress_event())?;
@@ -550,31 +573,36 @@ async fn upload(
         error => Err(Refusal::from(error)),
     };
 
-    let file = match create_file(connection, session, share, name).await {
+    let (file, path) = match create_file(connection, session, share, name).await {
         Ok(file) => file,
         Err(error) => return explain(error),
     };
 
-    match files::receive_body(&file, connection, head, body, session).await {
-        Ok(_) => {}
+    let size = match files::receive_body(&file, connection, head, body, session).await {
+        Ok(size) => size,
         Err(files::UploadError::Storage(error)) => return explain(error),
         Err(error) => return Ok(error.to_response(session)),
-    }
+    };
 
     let _busy = connection.mark_busy();
     // Counting only now keeps interrupted uploads from using up the link.
-    connection.service.node.authenticator.count_share_use(share).await?;
-    let committed = file.commit().await;
-    committed.map_or_else(explain, |()| Ok(response::empty(StatusCode::CREATED)))
+    let authenticator = &connection.service.node.authenticator;
+    authenticator.count_share_use(share, None).await?;
+    if let Err(error) = file.commit().await {
+        return explain(error);
+    }
+
+    authenticator.record_share_upload(share, &path, size);
+    Ok(response::empty(StatusCode::CREATED))
 }
 
-/// Creates a new file. If `name` is taken, adds a random suffix, so that the sender does not learn which names exist.
+/// Creates a new file, and returns it with its path. If `name` is taken, adds a random suffix, so that the sender does not learn which names exist.
 async fn create_file(
     connection: &Connection,
     session: &Arc<Session>,
     share: &Share,
     name: &[u8],
-) -> Result<OpenFile, VfsError> {
+) -> Result<(OpenFile, VirtualPath), VfsError> {
     let options = OpenOptions {
         write: true,
         create: true,
@@ -589,14 +617,15 @@ async fn create_file(
             .map_err(|error| VfsError::InvalidName(error.explain()))
     };
 
-    match connection.vfs.open(session, &path(name)?, &options).await {
+    let wanted = path(name)?;
+    match connection.vfs.open(session, &wanted, &options).await {
         Err(VfsError::Exists | VfsError::IsFolder | VfsError::Denied(Operation::Overwrite)) => {
             let dot = name.iter().skip(1).position(|byte| *byte == b'.');
             let (stem, extensions) = name.split_at(dot.map_or(name.len(), |index| index + 1));
             let suffix = hex::encode(&session.id.0.to_le_bytes()[..4]);
             let unique = path(&[stem, b"-", suffix.as_bytes(), extensions].concat())?;
-            connection.vfs.open(session, &unique, &options).await
+            Ok((connection.vfs.open(session, &unique, &options).await?, unique))
         }
-        opened => opened,
+        opened => Ok((opened?, wanted)),
     }
 }

@@ -132,7 +132,11 @@ impl Attempt<'_> {
 
     fn record_skipped(&self, file: TransferredFile) {
         let reason = "a file of that name exists at the destination".to_owned();
-        (self.run.node.record)(Event::TransferSkipped { file, reason });
+        (self.run.node.record)(Event::TransferSkipped {
+            file,
+            skipped_by: None,
+            reason,
+        });
     }
 
     fn route(&self, key: &str) -> Result<&Route, Fault> {

@@ -58,7 +58,7 @@ impl Attempt<'_> {
     }
 
     /// Gives the file up at an operator's request.
-    pub async fn skip(&self, record: Record<Handle>) -> Result<(), Fenced> {
+    pub async fn skip(&self, record: Record<Handle>, skipped_by: Option<String>) -> Result<(), Fenced> {
         let _ = self.source.remove_redundant_copy().await;
         let copy = self.source.copies().abandon().await;
 
@@ -80,7 +80,11 @@ impl Attempt<'_> {
             reason += ", which is now in the archive";
         }
         let file = self.describe_moved();
-        (self.run.node.record)(Event::TransferSkipped { file, reason });
+        (self.run.node.record)(Event::TransferSkipped {
+            file,
+            skipped_by,
+            reason,
+        });
         Ok(())
     }
 

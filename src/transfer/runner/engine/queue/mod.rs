@@ -52,7 +52,7 @@ pub(super) enum Work {
     /// Deal with a file of this path that was set aside under this ID.
     Sweep(VirtualPath, String),
     /// Carry out an operator's request, and reply if it applied.
-    Change(FileAction, oneshot::Sender<()>),
+    Change(FileAction, Option<String>, oneshot::Sender<()>),
     /// Release a held file, and reply if it was still the same.
     Release(Box<ReleaseOrder>, oneshot::Sender<()>),
     /// Commit that a file is to be sent again, and reply unless it already is.

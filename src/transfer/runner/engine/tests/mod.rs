@@ -188,7 +188,13 @@ async fn files(
 
 async fn change(run: &TransferRun, action: FileAction, file: &str) {
     let paths = vec![path(file)];
-    let reply = run.execute(TransferCommand::Change { action, paths }).await;
+    let reply = run
+        .execute(TransferCommand::Change {
+            action,
+            paths,
+            actor: None,
+        })
+        .await;
     assert!(matches!(reply, Ok(TransferReply::Changed(1))), "{reply:?}");
 }
 

@@ -695,7 +695,13 @@ async fn simulate(plan: Plan) {
         if round % 40 == 20 && round < 200 {
             let action = FileAction::Retry;
             let paths = Vec::new();
-            run.execute(TransferCommand::Change { action, paths }).await.unwrap();
+            run.execute(TransferCommand::Change {
+                action,
+                paths,
+                actor: None,
+            })
+            .await
+            .unwrap();
         }
     }
     let listings = from.disk().listings;
@@ -708,7 +714,13 @@ async fn simulate(plan: Plan) {
     for file in files(&run, Some(FileState::Failed), None).await.0 {
         let action = FileAction::Skip;
         let paths = vec![file.path];
-        run.execute(TransferCommand::Change { action, paths }).await.unwrap();
+        run.execute(TransferCommand::Change {
+            action,
+            paths,
+            actor: None,
+        })
+        .await
+        .unwrap();
     }
     assert_eq!(order.lock().violations, [""; 0], "{plan:?}");
     work.abort();

@@ -66,7 +66,13 @@ async fn only_another_person_releases_a_file_on_any_node() {
     await_hold(&fixture, &run, 1, "1").await;
     for action in [FileAction::Retry, FileAction::Forget, FileAction::Release] {
         let paths = Vec::new();
-        let reply = run.execute(TransferCommand::Change { action, paths }).await;
+        let reply = run
+            .execute(TransferCommand::Change {
+                action,
+                paths,
+                actor: None,
+            })
+            .await;
         assert!(matches!(reply, Ok(TransferReply::Changed(0))), "{action:?}: {reply:?}");
     }
 

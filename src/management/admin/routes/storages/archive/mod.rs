@@ -226,7 +226,7 @@ async fn restore_one(call: &Call, selection: &RestoreSelection, location: &Stora
         let restored = admin_files(call)?.restore(&mut file, how).boxed().await;
         restored.map_err(|error| match error {
             argosy_vfs::VfsError::Exists => Problem::new(ProblemCode::PreconditionFailed, format!("{to} exists"))
-                .with_hint("replace it with `--replace`, or choose another folder with `--to`"),
+                .with_hint("replace it (`--replace`), or choose another folder (`--to`)"),
             error => to_problem("restore", &to, &error),
         })
     }
