@@ -150,7 +150,7 @@ class MailHandler:
             headers={name.lower(): str(value) for name, value in message.items()},
             body=message.get_body(("plain", "html")).get_content(),
             html=message.get_body(("html", "plain")).get_content(),
-            attachments={part.get_filename(): part.get_content() for part in message.iter_attachments()},
+            attachments={part.get_filename(): part.get_payload(decode=True).decode() for part in message.iter_attachments()},
         )
         return "250 OK"
 

@@ -26,6 +26,7 @@ mod partner_list;
 mod partners;
 mod resources;
 mod review;
+mod routing;
 mod statements;
 mod tenants;
 

@@ -40,7 +40,7 @@ fn await_tracked(cluster: &Cluster, condition: impl Fn(&Value) -> bool) -> Value
 fn route_to_bank(cluster: &Cluster, server: &Sshd, require_release: bool) -> Account {
     run(cluster, "settings set --alert-delay 1s");
     let account = Account::create(cluster);
-    fs::create_dir(account.home.join("in")).unwrap();
+    fs::create_dir_all(account.home.join("in")).unwrap();
 
     put(cluster, "partners/bank", json!({}));
     let storage = json!({
@@ -171,9 +171,11 @@ fn evidence_covers_administrators_and_names_a_missing_node() {
         &cluster,
         &format!("file download files:/{}/report.csv {}", account.name, copy.display()),
     );
-    assert!(run(&cluster, "report access --csv").contains("*,/,administrator dana,"));
+    assert!(
+        run(&cluster, "report access --csv").contains(r#""administrator dana","","list, read, write, delete, rename""#)
+    );
     eventually("the download is in the volume", limits::LINE, || {
-        let volume = run(&cluster, "report volume --since today --csv");
+        let volume = run(&cluster, "report volume --since today --csv").replace('"', "");
         let is_counted = |row: &str| row.starts_with("administrator:") && row.contains(",1,5,");
         volume.lines().any(is_counted).then_some(()).ok_or(volume)
     });
@@ -269,7 +271,7 @@ fn browser_in_another_zone_shows_the_days_that_the_filters_count() {
     run(&cluster, "settings set --time-zone Australia/Brisbane --wait");
     let account = Account::create(&cluster);
     console.open_and_edit(&format!(
-        "/console/resources/accounts/{}/edit?spec.expires_at=2090-01-02",
+        "/console/resources/accounts/{}",
         account.name
     ));
     console.click_text("Review and save");
@@ -288,7 +290,7 @@ fn setup_and_wizard_say_what_they_have_done() {
     console.open("/console/setup");
     console.fill("Folder for the files", &cluster.path("missing").display().to_string());
     console.click_text("Create storage");
-    console.wait_until("document.querySelector('#root[aria-invalid]')");
+    console.wait_until("document.querySelector('#root:invalid, #root[aria-invalid]')");
     console.screenshots("setup-missing-folder");
     cluster.api(0).get("/api/v1/storages/files").assert_problem(&[404]);
 
@@ -316,4 +318,19 @@ fn setup_and_wizard_say_what_they_have_done() {
     console.screenshots("doctor-findings");
     console.set_viewport(390, 800, false);
     console.wait_until("[...document.querySelectorAll('#findings .button')].every((one) => one.scrollWidth <= one.clientWidth && one.clientHeight < 50)");
+}
+
+#[test]
+fn service_does_not_move_to_a_port_that_another_program_has() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    put(&cluster, "services/web", json!({"type": "http", "port": 18080}));
+    let other = std::net::TcpListener::bind(cluster.nodes[0].socket_addr(18081)).unwrap();
+
+    let line = "service set web --port 18081 --wait";
+    let refusal = cluster.cli(0, &words(line), b"").assert_failed().combined();
+    assert!(refusal.contains("is in use by another program"), "{refusal}");
+
+    drop(other);
+    run(&cluster, line);
 }

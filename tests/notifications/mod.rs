@@ -4,6 +4,7 @@ mod approval;
 mod delivery;
 mod email;
 mod links;
+mod mailed_files;
 mod operators;
 mod reports;
 mod sent_files;

@@ -22,7 +22,7 @@ impl Sender {
 
         let change = json!({"sharing": {"allow": "all"}, "email": "sender@example.org", "keys": []});
         fixture.account.update(&fixture.cluster, 0, change).assert_enforced();
-        std::fs::create_dir(fixture.account.home.join("folder")).unwrap();
+        std::fs::create_dir_all(fixture.account.home.join("folder")).unwrap();
         for name in ["a", "b", "c"] {
             fixture.account.write_file(&format!("folder/{name}"), b"content");
         }

@@ -8,3 +8,4 @@ mod doubts;
 pub mod lifecycle;
 pub mod our_side;
 mod rotate;
+mod routing;

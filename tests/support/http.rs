@@ -76,6 +76,12 @@ impl AdminClient {
         self.put_with_headers(path, &[], spec)
     }
 
+    /// Sends a PATCH request with a merge patch of an object.
+    #[track_caller]
+    pub fn patch(&self, path: &str, patch: &Value) -> ApiResponse {
+        self.request("PATCH", path, &[], patch.to_string().as_bytes()).unwrap()
+    }
+
     /// Like [`put`](Self::put), with extra headers.
     #[track_caller]
     pub fn put_with_headers(&self, path: &str, headers: &[(&str, &str)], spec: &Value) -> ApiResponse {

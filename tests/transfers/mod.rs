@@ -1,5 +1,6 @@
 //! Tests of managed transfers.
 
+mod api;
 pub mod as2;
 mod dispatch;
 mod dmz;

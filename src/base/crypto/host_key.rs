@@ -5,7 +5,7 @@ use argosy_util::error::explained;
 use aws_lc_rs::encoding::AsDer;
 use russh::keys::ssh_key::LineEnding;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
-use russh::keys::{Algorithm, EcdsaCurve, PrivateKey, decode_secret_key};
+use russh::keys::{Algorithm, EcdsaCurve, HashAlg, PrivateKey, decode_secret_key};
 use zeroize::Zeroizing;
 
 use crate::key_protection::Protection;
@@ -155,6 +155,12 @@ pub fn import_host_key(pem: &str, passphrase: Option<&str>) -> Result<KeyPair, H
         }
     };
     key_pair(&key?)
+}
+
+/// Signs `message` with a key in OpenSSH format, as `ssh-keygen -Y sign -n NAMESPACE` does.
+pub fn sign(private_key: &[u8], namespace: &str, message: &[u8]) -> Result<String, russh::keys::ssh_key::Error> {
+    let signature = PrivateKey::from_openssh(private_key)?.sign(namespace, HashAlg::Sha512, message)?;
+    signature.to_pem(LineEnding::LF)
 }
 
 fn key_pair(key: &PrivateKey) -> Result<KeyPair, HostKeyImportError> {

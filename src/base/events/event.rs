@@ -551,7 +551,7 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         query: String,
     },
-    /// An administrator signed in (`method` is `password`, `sso` or `link`), or used a `token`, a `session` or the
+    /// An administrator signed in (`method` is `password`, `sso` or `link`), or used a `token` or the
     /// local `socket`. Use is recorded at the first request from an address, and hourly after that.
     #[event(131, "admin-login", Info, Success)]
     #[sentence(Always, "Administrator {user} signed in")]

@@ -283,11 +283,11 @@ pub struct TrackedFile {
     /// Why it waits or needs a person, and what can be done. Only the admin API sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub explanation: Option<Explanation>,
-    /// Up to 100 of its copies, the latest first. Changes made outside Argosy are not known.
+    /// Up to 1,100 of its copies, the latest first. Changes made outside Argosy are not known.
     pub copies: Vec<FileCopy>,
     /// The state for each destination.
     pub deliveries: Vec<Delivery>,
-    /// Up to 16 of the accounts that have downloaded all of it.
+    /// Up to 1,100 of the accounts that have downloaded all of it.
     pub downloads: Vec<Download>,
     /// The administrators who have renamed or moved it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -351,8 +351,12 @@ impl TrackedFile {
 pub struct Delivery {
     /// The transfer.
     pub transfer: Name,
-    /// The destination as `STORAGE:PATH`, followed by its name template if it has one.
+    /// The destination as `STORAGE:PATH`, followed by its name template if it has one. One partner of a group is
+    /// `partner-group:GROUP/PARTNER`.
     pub destination: String,
+    /// That partner of a group, or the one that the file's key has named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<Name>,
     /// The state.
     pub state: TrackingState,
     /// Why the last attempt failed, or why the file was skipped.

@@ -85,7 +85,10 @@ pub struct TransferredFile {
     /// The one that the event is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<String>,
-    /// Whether that destination is to get further files or a marker after `target`.
+    /// The partner that the file's key has named.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<Name>,
+    /// Whether `destination` is to get further files or a marker after `target`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
     /// Whether `target` is a marker.
@@ -117,6 +120,7 @@ impl TransferredFile {
             origin: Box::default(),
             destinations: Vec::new(),
             destination: None,
+            recipient: None,
             partial: false,
             marker: false,
             resend: false,

@@ -301,6 +301,8 @@ pub enum RemedyAction {
     Restore,
     /// Release held files.
     Release,
+    /// Give the key of a file to a partner.
+    Assign,
     /// End the pause of the transfer or the partner.
     Resume,
     /// Start a run of the transfer.

@@ -20,6 +20,7 @@ pub mod ingress;
 pub mod injected_bugs;
 pub mod openapi;
 pub mod path;
+pub mod routing;
 pub mod schema;
 pub mod ssh_algorithms;
 pub mod units;

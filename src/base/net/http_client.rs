@@ -4,7 +4,9 @@
 //! may have arrived.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::header::{HOST, USER_AGENT};
@@ -14,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, ClientConnection};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::AbortHandle;
 
 use crate::Socket;
@@ -74,7 +77,7 @@ impl Connection {
         let handshake = http1::Builder::new()
             .title_case_headers(true)
             .allow_obsolete_multiline_headers_in_responses(true)
-            .handshake(TokioIo::new(stream));
+            .handshake(TokioIo::new(ReplyFirst(stream)));
         let (sender, driver) = handshake.await.map_err(OpenError::Http)?;
         let task = tokio::spawn(driver).abort_handle();
         Ok(Self { sender, task })
@@ -91,6 +94,55 @@ impl Connection {
     /// After any failure, the request may have arrived.
     pub async fn send(&mut self, request: Request<Body>) -> Result<Response<Incoming>, hyper::Error> {
         self.sender.send_request(request).await
+    }
+}
+
+/// A stream whose writes stall once the server has closed it, so that reading ends the request. A server that refuses a large
+/// body responds and closes at once, and a failed write would hide that response.
+struct ReplyFirst(Box<dyn Stream>);
+
+fn stall_if_closed<T>(result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset};
+
+    match result {
+        Poll::Ready(Err(error)) if matches!(error.kind(), BrokenPipe | ConnectionReset) => Poll::Pending,
+        result => result,
+    }
+}
+
+impl AsyncRead for ReplyFirst {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for ReplyFirst {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        stall_if_closed(Pin::new(&mut self.0).poll_write(context, data))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        stall_if_closed(Pin::new(&mut self.0).poll_write_vectored(context, data))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        stall_if_closed(Pin::new(&mut self.0).poll_flush(context))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
     }
 }
 

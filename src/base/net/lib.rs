@@ -11,6 +11,7 @@ pub mod gateway;
 pub mod http;
 pub mod http_client;
 pub mod limits;
+pub mod oauth;
 mod os;
 pub mod outbound;
 pub mod permit;

@@ -362,6 +362,9 @@ pub trait Reader: Send {
 /// An upload in progress. Dropping it leaves an unknown part of the data on the server.
 #[async_trait]
 pub trait Writer: Send {
+    /// Precedes the data of a delivery, with its size and with a key that is the same for each attempt.
+    fn announce(&mut self, _key: &str, _size: u64) {}
+
     /// Appends `data`. It may return before the server has acknowledged it, so a later call may report its failure.
     async fn write(&mut self, data: Bytes) -> Result<(), RemoteError>;
 

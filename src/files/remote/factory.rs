@@ -21,7 +21,7 @@ use crate::charset::CharsetClient;
 use crate::client::{Client, Connector, Observer, RemoteError};
 use crate::dot_names::DotNameClient;
 use crate::ftp::{FtpConnector, FtpSecurity};
-use crate::http::{Dialect, HttpConnector, HttpLogin};
+use crate::http::{ApiConnector, Dialect, HttpConnector, HttpLogin};
 use crate::limited::LimitedConnector;
 pub use crate::metered::ConnectionCount;
 use crate::metered::MeteredConnector;
@@ -168,7 +168,14 @@ impl LazyConnector {
                     Err(_) if !http.url.is_https() => Arc::new(plain_config().map_err(invalid)?),
                     tls => tls?,
                 };
-                Box::new(HttpConnector::new(dialect, &http.url, &login, tls, dialer)?)
+                let connector = HttpConnector::new(dialect, &http.url, &login, tls, dialer)?;
+                if !http.is_api() {
+                    return Ok(Box::new(connector));
+                }
+
+                let headers = self.unseal(&http.api.secret_headers).await?.unwrap_or_default();
+                let secret = self.unseal(&http.api.oauth_client_secret).await?.unwrap_or_default();
+                Box::new(ApiConnector::new(connector, (*http.api).clone(), headers, secret)?)
             }
             StorageBackend::Sftp(sftp) => {
                 let private_key = self.unseal(&sftp.private_key).await?;

@@ -105,7 +105,13 @@ impl LimitedConnector {
             }
             // Each path can have other users.
             StorageBackend::Webdav(http) | StorageBackend::Http(http) => {
-                let secrets = [&http.bearer_token, &http.tls.client_key];
+                let tokens = [
+                    &http.bearer_token,
+                    &http.api.oauth_client_secret,
+                    &http.api.secret_headers,
+                ];
+                let token = tokens.into_iter().find(|token| token.is_some()).unwrap_or(&None);
+                let secrets = [token, &http.tls.client_key];
                 (http.url.to_string(), &http.remote, secrets)
             }
             _ => return Err(RemoteError::Settings("the storage is not on a remote server".into())),

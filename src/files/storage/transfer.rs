@@ -90,6 +90,9 @@ pub trait FileWriter: Send {
         Ok(false)
     }
 
+    /// Precedes the data of a delivery, with its size and with a key that is the same for each attempt.
+    fn announce(&mut self, _key: &str, _size: u64) {}
+
     /// Sets the modification time that [`finish`](Self::finish) gives the file, if the storage can set one.
     fn set_modified(&mut self, _time: UnixMillis) {}
 

@@ -3,7 +3,7 @@
 use argosy_model::catalog::tables::alerts::{Alert, AlertFile, AlertState, Cause};
 use argosy_model::catalog::{Kind, ObjectKey, TransferMode, View};
 use argosy_model::health::{Explanation, Remedy, RemedyAction};
-use argosy_util::text::{capitalize, excerpt, plural};
+use argosy_util::text::{capitalize, excerpt, plural, visible};
 
 /// Maximum length of a file's name in a sentence.
 const MAX_NAME_CHARS: usize = 80;
@@ -64,6 +64,12 @@ pub fn end_of_hold(transfer: Option<&argosy_model::catalog::Transfer>) -> &'stat
         }
         _ => "Nothing is sent until an administrator other than the sender releases it",
     }
+}
+
+/// Returns whether a shell and the CLI take `text` as one plain argument.
+fn is_one_word(text: &str) -> bool {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "/:._-".contains(character);
+    !text.starts_with('-') && text.chars().all(is_plain)
 }
 
 struct Wording<'a> {
@@ -144,6 +150,13 @@ impl Wording<'_> {
             Cause::Blocked => format!("We cannot exchange files with {party}"),
             Cause::InDoubt => format!("It is unknown whether {of_party} {} delivered", verb("was", "were")),
             Cause::Failed => format!("{of_party} could not be delivered"),
+            Cause::UnknownKey => match self.key() {
+                Some(key) => format!(
+                    "{of_party} is for {}, which is the identifier of no partner",
+                    visible(key)
+                ),
+                None => format!("{of_party} {} an identifier that no partner has", verb("names", "name")),
+            },
             Cause::NotRemoved => format!("{of_party} {}", self.not_removed(is_one)),
             Cause::Late if self.alert.partner.is_some() => format!("Expected files of {party} are late"),
             Cause::Late => format!("The files for `{}` are late", subject.name),
@@ -215,6 +228,7 @@ impl Wording<'_> {
             Cause::InDoubt => "Nothing is sent until you decide; ask the recipient first",
             Cause::Failed | Cause::NotRemoved if self.alert.state() == AlertState::Waiting => "Argosy tries again",
             Cause::Failed => "After the last attempt, nothing is sent until you retry",
+            Cause::UnknownKey => "The files are sent as soon as a partner has the identifier",
             Cause::NotRemoved => "Do not send it again; a retry repeats only what follows the delivery",
             Cause::Unread => "The partner does not have the file until you put it back from the archive",
             Cause::Evicted => "Uploads continue; add space or shorten `archive_period`, or more files will go early",
@@ -250,6 +264,7 @@ impl Wording<'_> {
             Cause::Full | Cause::Blocked => vec![self.retry(), self.edit("Edit the settings")],
             Cause::InDoubt => vec![self.on_record(RemedyAction::Retry), self.on_record(RemedyAction::Skip)],
             Cause::Failed | Cause::NotRemoved => vec![self.retry(), self.on_record(RemedyAction::Skip)],
+            Cause::UnknownKey => vec![self.assign(), self.on_record(RemedyAction::Skip)],
             Cause::Misconfigured | Cause::Refused | Cause::LoginFailed => {
                 vec![self.edit(&format!("Edit the {}", self.alert.subject.kind))]
             }
@@ -329,6 +344,20 @@ impl Wording<'_> {
         self.remedy(action, label, arguments)
     }
 
+    /// Returns the unknown key of the only file.
+    fn key(&self) -> Option<&str> {
+        self.file?.key.as_deref()
+    }
+
+    fn assign(&self) -> Remedy {
+        let key = self.key().filter(|key| is_one_word(key)).unwrap_or("IDENTIFIER");
+        self.remedy(
+            RemedyAction::Assign,
+            "Choose the partner",
+            format!("alert assign {key} PARTNER"),
+        )
+    }
+
     fn rename(&self) -> Remedy {
         let arguments = format!("file rename {} NAME", self.file_argument());
         self.remedy(RemedyAction::Rename, "Rename the file", arguments)
@@ -356,8 +385,7 @@ impl Wording<'_> {
         };
 
         let location = file.location.to_string();
-        let is_plain = |character: char| character.is_ascii_alphanumeric() || "/:._-".contains(character);
-        if location.chars().all(is_plain) {
+        if is_one_word(&location) {
             return location;
         }
         file.id.clone().unwrap_or_else(|| "FILE".to_owned())

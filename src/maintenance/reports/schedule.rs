@@ -183,12 +183,12 @@ async fn compose(report: Report, stem: &str) -> Result<Mail, JobError> {
         Attachment {
             name: format!("{stem}.csv"),
             media_type: "text/csv; charset=utf-8",
-            text: csv,
+            content: csv.into(),
         },
         Attachment {
             name: format!("{stem}.html"),
             media_type: "text/html; charset=utf-8",
-            text: html,
+            content: html.into(),
         },
     ];
 
@@ -278,7 +278,12 @@ impl ReportJob {
         if let Some(storage) = &spec.storage {
             for file in &mail.attachments {
                 let location = StoragePath::new(storage.name(), &spec.folder.join(file.name.as_bytes())?);
-                (self.write_file)(format!("{}/{name}", self.kind()), location, file.text.clone()).await?;
+                (self.write_file)(
+                    format!("{}/{name}", self.kind()),
+                    location,
+                    String::from_utf8(file.content.clone())?,
+                )
+                .await?;
             }
         }
 

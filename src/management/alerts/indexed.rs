@@ -135,7 +135,7 @@ impl Indexed {
                 // A delivery with a reason has been started, and its transfer reports it.
                 let needs_run = transfer.trigger.manual && delivery.reason.is_none();
                 let (cause, subject) = match pauses.without_end(delivery) {
-                    Some(paused) => (Cause::Paused, paused.clone()),
+                    Some(paused) => (Cause::Paused, paused),
                     None if needs_run && !pauses.stops(&delivery.transfer) => {
                         (Cause::Manual, ObjectKey::new(Kind::Transfer, &delivery.transfer))
                     }
@@ -269,8 +269,5 @@ fn unrecorded_location<'a>(
 }
 
 fn alert_file(file: &TrackedFile, location: &StoragePath) -> AlertFile {
-    AlertFile {
-        location: location.clone(),
-        id: Some(file.id.clone()),
-    }
+    AlertFile::new(location.clone(), Some(file.id.clone()))
 }

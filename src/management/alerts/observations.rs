@@ -88,9 +88,12 @@ impl Observations {
             _ if is_of_client => self.uploads.is_none(),
             Cause::Failed => self.indexed.is_none() || self.runs.is_unobserved(view, alert, now),
             Cause::TemporaryName => self.uploads.is_none() || self.runs.is_unobserved(view, alert, now),
-            Cause::InDoubt | Cause::NotRemoved | Cause::Unmatched | Cause::Incomplete | Cause::Held => {
-                self.runs.is_unobserved(view, alert, now)
-            }
+            Cause::InDoubt
+            | Cause::UnknownKey
+            | Cause::NotRemoved
+            | Cause::Unmatched
+            | Cause::Incomplete
+            | Cause::Held => self.runs.is_unobserved(view, alert, now),
             Cause::LoginRefused | Cause::Untrusted | Cause::Unreachable | Cause::Full | Cause::Blocked => {
                 pauses.covers(view, &alert.subject, &alert.transfers, now)
                     || self.runs.is_unobserved(view, alert, now)

@@ -55,6 +55,8 @@ pub struct Pauses {
     /// The storages that only those transfers use.
     storages: BTreeSet<Name>,
     endless: BTreeMap<Name, Vec<EndlessPause>>,
+    /// The partners whose pauses have no end time.
+    partners: BTreeSet<Name>,
 }
 
 impl Pauses {
@@ -67,6 +69,14 @@ impl Pauses {
         };
         let mut active = Vec::new();
 
+        for partner in view.partners.values() {
+            match view.partner_pause(&partner.name, now).map(|pause| pause.until) {
+                Some(Some(end)) => this.note_end(end),
+                Some(None) => this.partners.extend([partner.name.clone()]),
+                None => {}
+            }
+        }
+
         for transfer in view.transfers.values() {
             let mut pauses = Vec::new();
             if let Some(pause) = view.pause_of(transfer, now) {
@@ -78,11 +88,14 @@ impl Pauses {
             }
 
             for to in &transfer.spec.destinations {
+                if to.finds_partners() && !this.partners.is_empty() {
+                    this.endless.entry(transfer.name.clone()).or_default();
+                }
                 pauses.extend(view.destination_pause(to, now).map(|pause| (pause, Some(to.label()))));
             }
             for (pause, destination) in pauses {
                 if let Some(end) = pause.until {
-                    this.first_end = Some(this.first_end.map_or(end, |first| first.min(end)));
+                    this.note_end(end);
                 } else {
                     let endless = this.endless.entry(transfer.name.clone()).or_default();
                     let by = pause.by;
@@ -98,6 +111,10 @@ impl Pauses {
         }
 
         this
+    }
+
+    fn note_end(&mut self, end: UnixMillis) {
+        self.first_end = Some(self.first_end.map_or(end, |first| first.min(end)));
     }
 
     /// Returns whether an outage of `subject` is expected, which the transfers `reporters` have reported.
@@ -117,13 +134,13 @@ impl Pauses {
         self.transfers.contains(transfer)
     }
 
-    /// Returns the transfers of which at least one destination waits for a pause that has no end time.
+    /// Returns the transfers of which at least one destination may wait for a pause that has no end time.
     pub fn transfers_without_end(&self) -> BTreeSet<Name> {
         self.endless.keys().cloned().collect()
     }
 
     /// Returns the transfer or the partner for whose pause `delivery` waits, if that has no end time.
-    pub fn without_end(&self, delivery: &Delivery) -> Option<&ObjectKey> {
+    pub fn without_end(&self, delivery: &Delivery) -> Option<ObjectKey> {
         // In a delivery, the dates in a folder have been filled in.
         let is_destination = |label: &str| match label.split_once('{') {
             Some((start, _)) => delivery.destination.starts_with(start),
@@ -131,7 +148,10 @@ impl Pauses {
         };
 
         let mut pauses = self.endless.get(&delivery.transfer)?.iter();
-        let pause = pauses.find(|pause| pause.destination.as_deref().is_none_or(is_destination))?;
-        Some(&pause.by)
+        let pause = pauses.find(|pause| pause.destination.as_deref().is_none_or(is_destination));
+        pause.map(|pause| pause.by.clone()).or_else(|| {
+            let recipient = self.partners.get(delivery.recipient.as_ref()?)?;
+            Some(ObjectKey::new(Kind::Partner, recipient))
+        })
     }
 }

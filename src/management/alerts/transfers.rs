@@ -377,6 +377,10 @@ fn is_shared_source(view: &View, transfer: &Transfer) -> bool {
 }
 
 fn only_recipient<'a>(view: &'a View, transfer: &Transfer) -> Option<&'a Object<Partner>> {
+    if transfer.destinations.iter().any(|to| to.finds_partners()) {
+        return None;
+    }
+
     let mut recipients = transfer.destinations.iter().filter_map(|to| match &to.storage {
         Some(storage) => view.partner_at(&StoragePath::new(storage, &to.path)),
         None => view.partner_of(Kind::Partner, to.as2_partner.as_deref()?.as_str()),

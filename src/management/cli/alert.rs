@@ -5,13 +5,16 @@ use argosy_api::alerts::{
     RemedyAction, RetryAlerts,
 };
 use argosy_api::files::TrackedFile;
+use argosy_model::catalog::{Kind, Partner};
 use argosy_model::ids::Name;
 use argosy_util::text::plural;
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::error::{CliError, Exit};
 use crate::output::{self, Format, describe, format_time, one_line};
+use crate::resource::edit::{Target, WriteArgs};
+use crate::resource::nested::set_items;
 use crate::{Context, Run, parse};
 
 const CAUSES: &[&str] = &[
@@ -22,6 +25,7 @@ const CAUSES: &[&str] = &[
     "blocked",
     "in-doubt",
     "failed",
+    "unknown-key",
     "not-removed",
     "late",
     "misconfigured",
@@ -60,6 +64,17 @@ pub enum AlertCommand {
     /// A server is tested, and its transfers continue with the files that wait. No scheduled transfer starts a run, and no
     /// file that is in doubt is sent. An AS2 partner that has refused our login gets the file argosy-test.txt.
     Retry(Selection),
+    /// Give an identifier to a partner
+    ///
+    /// The partner then gets the files that wait with that key.
+    Assign {
+        /// The key that `argosy alert list` shows
+        identifier: String,
+        /// The partner for whom those files are meant
+        partner: Name,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
     /// Dismiss alerts, so that they no longer count for the health of partners
     ///
     /// Their files stay where they are. An alert opens again if a further file is affected.
@@ -153,6 +168,20 @@ impl Run for AlertCommand {
                 }
             }
             Self::Retry(selection) => retry(context, &selection).await,
+            Self::Assign {
+                identifier,
+                partner,
+                write,
+            } => {
+                let add = &mut |spec: &mut Value| {
+                    set_items(&mut spec[field!(Partner, identifiers)], &[json!(identifier)], true);
+                    Ok(())
+                };
+                let outcome = format!("has the identifier {}", one_line(&identifier));
+                Target { name: partner, write }
+                    .modify(context, Kind::Partner, &outcome, add)
+                    .await
+            }
             Self::Dismiss(selection) => {
                 let alerts = selection.resolve(context, |_| true).await?;
 
@@ -233,12 +262,10 @@ fn render(alert: &Alert) -> String {
     let explanation = &alert.explanation;
     let title = one_line(&format!("{}  {}  {}", alert.id, alert.state, explanation.summary));
 
-    let mut lines = Vec::from_iter(
-        alert
-            .files
-            .iter()
-            .map(|file| ("File", one_line(&file.location.to_string()))),
-    );
+    let mut lines = Vec::from_iter(alert.files.iter().map(|file| match &file.key {
+        Some(key) => ("File", one_line(&format!("{}, for {key}", file.location))),
+        None => ("File", one_line(&file.location.to_string())),
+    }));
     lines.extend(details(explanation));
     format!("  {title}\n{}", describe::align(&lines, "    "))
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use argosy_api::decode_field;
-use argosy_model::catalog::{As2Settings, Partner, Rights, StorageFolder, Transfer, TransferDestination};
+use argosy_model::catalog::{
+    As2Settings, MailDestination, Partner, PartnerKey, Rights, StorageFolder, Transfer, TransferDestination,
+};
 use tokio::sync::Mutex;
 
 use crate::html::{self, ValueExt};
@@ -84,7 +86,22 @@ impl Labels {
     /// Returns the label of one of the locations, which is untrusted text.
     pub fn get(&self, location: &str) -> String {
         let label = self.0.get(&Location::parse(location));
-        label.map_or(location, String::as_str).to_owned()
+        describe_recipients(location).unwrap_or_else(|| label.map_or(location, String::as_str).to_owned())
+    }
+}
+
+/// Words the label of a destination that is no place.
+fn describe_recipients(label: &str) -> Option<String> {
+    let after = |prefix| label.strip_prefix(prefix).filter(|rest| !rest.starts_with('/'));
+
+    if let Some((_, partner)) = TransferDestination::split_member_label(label) {
+        Some(partner.to_owned())
+    } else if let Some(group) = after(TransferDestination::GROUP_PREFIX) {
+        Some(format!("Every partner of {group}"))
+    } else if let Some(addresses) = after(MailDestination::PREFIX) {
+        Some(format!("Mail to {}", addresses.replace(',', ", ")))
+    } else {
+        after(PartnerKey::PREFIX).map(|_| "The partner that the file names".to_owned())
     }
 }
 

@@ -166,6 +166,8 @@ fn set_column(account: &mut Account, column: &str, cell: &str) -> Option<()> {
         "tenant" => account.set(column, value),
         "partner" => value.clone_into(&mut account.partner.name),
         "company" => value.clone_into(&mut account.partner.company),
+        "identifiers" => value.clone_into(&mut account.partner.identifiers),
+        "partner_groups" => value.clone_into(&mut account.partner.groups),
         "notes" => value.clone_into(&mut account.partner.notes),
         "contact_email" => value.clone_into(&mut account.partner.contact.email),
         "contact_name" => value.clone_into(&mut account.partner.contact.name),

@@ -70,7 +70,7 @@ pub enum ImportCommand {
     ///
     /// The first row names the columns: name, and any of password, password_hash, keys, totp_secret, required_auth, home,
     /// permissions, groups, allowed_networks, expires_at, enabled, email, description and tenant. The columns partner,
-    /// company, contact_email, contact_name, contact_purpose and notes create partners; several rows can name the same one.
+    /// company, identifiers, partner_groups, contact_email, contact_name, contact_purpose and notes create partners; several rows can name the same one.
     /// Without a home, the account of a partner gets the folders that `argosy partner create` would give it.
     Csv {
         /// The CSV file, in UTF-8

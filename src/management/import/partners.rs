@@ -16,6 +16,10 @@ use super::model::{Account, Effect, printable};
 pub struct PartnerDetails {
     pub name: String,
     pub company: String,
+    /// Separated by commas, semicolons or line breaks.
+    pub identifiers: String,
+    /// Separated in the same way.
+    pub groups: String,
     pub notes: String,
     pub contact: Contact,
 }
@@ -46,7 +50,7 @@ impl Partners {
         let details = std::mem::take(&mut account.partner);
         if details.name.is_empty() {
             if details != PartnerDetails::default() {
-                let advice = "is empty, so the company, contact and notes are left out; name one, or use --partners";
+                let advice = "is empty, so the company, identifiers, partner groups, contact and notes are left out; name one, or use --partners";
                 account.report(Effect::Skipped, "partner", advice);
             }
             return Ok(());
@@ -87,6 +91,23 @@ impl Partners {
                     field,
                     "an earlier row of the partner has another value",
                 );
+            }
+        }
+
+        for (field, list) in [
+            (field!(Partner, identifiers), &details.identifiers),
+            (field!(Partner, partner_groups), &details.groups),
+        ] {
+            for item in list
+                .split([',', ';', '\n'])
+                .map(str::trim)
+                .filter(|item| !item.is_empty())
+            {
+                let mut items = spec[field].as_array().cloned().unwrap_or_default();
+                if !items.contains(&json!(item)) {
+                    items.push(json!(item));
+                    set(spec, field, Value::Array(items), account);
+                }
             }
         }
 

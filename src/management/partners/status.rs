@@ -25,6 +25,7 @@ pub fn summarize(facts: &Facts) -> PartnerSummaries {
         Some(PartnerSummary {
             name: name.clone(),
             company: partner.spec.company.clone(),
+            identifiers: partner.spec.identifiers.clone(),
             pause: partner.spec.pause_at(facts.now).map(Into::into),
             health: assessment.health,
             problem: assessment.problem(),

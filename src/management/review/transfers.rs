@@ -98,6 +98,7 @@ impl Report<'_> {
             return self.subject(Kind::Partner, partner).words;
         }
         match self.before.partner_at(&folder(to)) {
+            _ if !to.has_fixed_place() => to.label(),
             Some(partner) => partner.title().to_owned(),
             None => folder(to).to_string(),
         }

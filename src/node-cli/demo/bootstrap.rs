@@ -166,7 +166,9 @@ impl Demo {
         }
         for folder in [
             "partners/acme/inbox",
+            "partners/acme/outbox",
             "partners/globex/inbox",
+            "partners/globex/outbox",
             "bank-server/in",
             "erp/bank/outbox",
         ] {
@@ -176,7 +178,7 @@ impl Demo {
         sys::write_file(&self.dir.join("files/erp/bank/outbox/PAY-0311.csv"), payment, 0o644)?;
 
         let home = self.dir.join("files/demo");
-        for folder in ["inbox", "outbox", "uploads"] {
+        for folder in ["inbox", "outbox", "to-partners", "uploads"] {
             sys::create_private_dir(&home.join(folder))?;
         }
         for (path, content) in SAMPLES {

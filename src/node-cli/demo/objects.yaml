@@ -104,6 +104,7 @@
   name: acme
   spec:
     company: Acme Corp
+    identifiers: ["10042"]
     folders: [{ storage: files, path: /partners/acme }, { storage: files, path: /erp/acme }]
     our_accounts: [erp]
     contacts: [{ name: Ann Lee, email: edi@acme.example }]
@@ -116,7 +117,10 @@
     home:
       storage: files
       folder: /partners/acme
-      grants: [{ path: /, allow: [list] }, { path: /inbox, allow: [list, write, rename] }]
+      grants:
+        - { path: /, allow: [list] }
+        - { path: /inbox, allow: [list, write, rename] }
+        - { path: /outbox, allow: [list, read, delete] }
 - kind: transfer
   name: acme-in
   spec:
@@ -134,6 +138,7 @@
   name: globex
   spec:
     company: Globex Inc
+    identifiers: ["10077"]
     folders: [{ storage: files, path: /partners/globex }, { storage: files, path: /erp/globex }]
     our_accounts: [erp]
     contacts: [{ name: Raj Patel, email: edi@globex.example }]
@@ -146,7 +151,10 @@
     home:
       storage: files
       folder: /partners/globex
-      grants: [{ path: /, allow: [list] }, { path: /inbox, allow: [list, write, rename] }]
+      grants:
+        - { path: /, allow: [list] }
+        - { path: /inbox, allow: [list, write, rename] }
+        - { path: /outbox, allow: [list, read, delete] }
 - kind: transfer
   name: globex-in
   spec:
@@ -160,6 +168,13 @@
 - kind: expected-file
   name: globex
   spec: { partner: globex, account: globex, folder: /inbox, include: ["PO-*.csv"], cron: "0 0 * * *" }
+# One folder for many partners: INV_10042_1.pdf goes to Acme's outbox.
+- kind: transfer
+  name: invoices
+  spec:
+    source: { storage: files, path: /demo/to-partners, regex: "INV_(?<customer>[0-9]+)_.*" }
+    destinations: [{ partner_key: { name: "{customer}" }, overwrite: rename }]
+    after: archive
 # An encrypted push.
 - kind: partner
   name: bank

@@ -205,6 +205,11 @@ impl Test {
         let pool = Pool::new(connector.clone(), 1, settings.timeout.0, observer);
         let client = pool.get().await.map_err(TestError::Connect)?;
 
+        if storage.is_api() {
+            self.step("nothing was posted, because the API would take it for a delivery");
+            return Ok(());
+        }
+
         let root = if settings.root.is_empty() { "." } else { &settings.root };
         if matches!(storage.backend, StorageBackend::Http(_)) {
             self.step("plain HTTP has no listings");

@@ -27,6 +27,8 @@ pub(crate) enum Topic {
     Object(ObjectKey),
     /// The cluster's settings have changed.
     Settings,
+    /// A partner has another identifier.
+    Identifiers,
     /// A file has appeared below this folder, or has left.
     Folder(StoragePath),
     /// The cluster clock has reached this time.
@@ -237,6 +239,11 @@ fn changed_topics(before: &View, after: &View) -> BTreeSet<Topic> {
                 Kind::Settings => Topic::Settings,
                 _ => Topic::object(kind, &name),
             });
+
+            let [old, new] = [before, after].map(|view| Some(&view.partners.get(&name)?.spec.identifiers));
+            if kind == Kind::Partner && old != new && new.is_some_and(|new| !new.is_empty()) {
+                topics.insert(Topic::Identifiers);
+            }
 
             // A transfer does not name the owners of its folders. The root of a storage can move under the same name.
             let old = Claim::of(before, kind, &name);

@@ -2,6 +2,7 @@
 
 mod attacks;
 mod rotation;
+mod routing;
 
 use argosy_storage::testing::{Flavor, ObjectServer};
 

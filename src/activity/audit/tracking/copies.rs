@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Stamp;
 use super::codec::{Hex, decode};
+use super::state::MAX_LISTED;
 use crate::IndexError;
 
 /// The parts of a [`Placement`] that have no column.
@@ -77,8 +78,8 @@ pub(super) fn at(db: &Connection, key: &[u8]) -> Result<Option<Placement>, Index
     Ok(select(db, "is_current AND location = ?", [key])?.pop())
 }
 
-/// Returns the latest 100 copies of the file `id` that still exist, the latest first.
+/// Returns the latest copies of the file `id` that still exist, the latest first.
 pub(super) fn of_file(db: &Connection, id: &str) -> Result<Vec<Placement>, IndexError> {
-    let condition = "is_current AND file = ? ORDER BY placed DESC, hash LIMIT 100";
-    select(db, condition, [Hex::new(id)])
+    let condition = format!("is_current AND file = ? ORDER BY placed DESC, hash LIMIT {MAX_LISTED}");
+    select(db, &condition, [Hex::new(id)])
 }

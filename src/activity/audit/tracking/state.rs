@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use argosy_events::partners::{PartnerRole, RelatedPartner};
 use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, TrackedFile, Tracking, TrackingState};
 use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
-use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath};
+use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
 use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_model::routing::MAX_GROUP_PARTNERS;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
@@ -17,8 +18,8 @@ use super::codec::{Hex, select};
 use super::{Stamp, Viewer, copies};
 use crate::IndexError;
 
-/// Maximum number of downloads that are kept for a file. The audit log has all of them.
-const MAX_DOWNLOADS: usize = 16;
+/// Maximum number of downloads, of copies and of passes that a file is shown with. The audit log has all of them.
+pub(super) const MAX_LISTED: usize = MAX_GROUP_PARTNERS + 100;
 
 /// Maximum number of partners under which a file is found.
 const MAX_PARTNERS: usize = 1000;
@@ -399,7 +400,7 @@ impl FileRow {
             });
             self.downloads
                 .dedup_by(|(a, _), (b, _)| a.account == b.account && a.location == b.location);
-            self.downloads.truncate(MAX_DOWNLOADS);
+            self.downloads.truncate(MAX_LISTED);
         }
     }
 
@@ -440,7 +441,7 @@ impl FileRow {
 
         let passes: Vec<Pass> = select(
             db,
-            "SELECT body FROM passes WHERE file = ? ORDER BY urgency, hash LIMIT 100",
+            &format!("SELECT body FROM passes WHERE file = ? ORDER BY urgency, hash LIMIT {MAX_LISTED}"),
             [Hex::new(id)],
         )?;
         let current = passes
@@ -448,6 +449,11 @@ impl FileRow {
             .filter(|pass| pass.is_visible_to(viewer))
             .filter(|pass| arrival.is_implied || !pass.is_obsolete(&passes, &copies));
         let mut deliveries: Vec<_> = current.flat_map(Pass::deliveries).collect();
+
+        let mut last_downloads = BTreeMap::new();
+        for download in &downloads {
+            keep_max(last_downloads.entry(&download.location).or_default(), download.time);
+        }
 
         for delivery in deliveries
             .iter_mut()
@@ -458,21 +464,18 @@ impl FileRow {
             } else {
                 None
             };
-            if downloads
-                .iter()
-                .any(|download| Some(&download.location) == delivery.target.as_ref() && Some(download.time) > resent_at)
-            {
+            let downloaded_at = delivery.target.as_ref().and_then(|target| *last_downloads.get(target)?);
+            if downloaded_at > resent_at {
                 delivery.state = TrackingState::Collected;
             }
         }
         deliveries.sort_by_key(|delivery| delivery.changed_at);
 
         // A delivery into the source of another transfer is only a step on the way.
+        let sources = BTreeSet::from_iter(deliveries.iter().map(|delivery| &delivery.source.location));
         let is_passed_on = |delivery: &Delivery| {
             delivery.state == TrackingState::Delivered
-                && deliveries
-                    .iter()
-                    .any(|next| Some(&next.source.location) == delivery.target.as_ref())
+                && delivery.target.as_ref().is_some_and(|target| sources.contains(target))
         };
 
         let (state, reason) = match deliveries
@@ -543,6 +546,8 @@ struct Progress {
     trouble: Option<Report>,
     /// The latest hold, and the file that this one repeats.
     held: Option<(Stamp, HoldReason, Option<String>)>,
+    /// The partner that the file's key has last named.
+    recipient: Option<(Stamp, Name)>,
 }
 
 impl Progress {
@@ -657,6 +662,11 @@ impl Pass {
             let progress = self.destinations.entry(name.clone()).or_default();
             if file.destination.as_ref().is_none_or(|only| only == name) {
                 progress.add(event, file, stamp);
+                if let Some(recipient) = &file.recipient
+                    && TransferDestination::is_key_label(name)
+                {
+                    keep_max(&mut progress.recipient, (stamp, recipient.clone()));
+                }
             }
         }
     }
@@ -711,6 +721,10 @@ impl Pass {
             Delivery {
                 transfer: self.transfer.clone(),
                 destination: name.clone(),
+                recipient: match TransferDestination::split_member_label(name) {
+                    Some((_, member)) => member.parse().ok(),
+                    None => at.recipient.clone().map(|(_, recipient)| recipient),
+                },
                 state,
                 reason,
                 awaits_release: hold.is_some(),
@@ -732,7 +746,16 @@ impl Pass {
             }
         };
 
-        shown.map(describe).collect()
+        // The partners of a group say all that its completion does.
+        let members = self
+            .destinations
+            .keys()
+            .filter_map(|name| TransferDestination::split_member_label(name));
+        let groups = BTreeSet::from_iter(members.map(|(group, _)| group));
+        let is_summary = |delivery: &Delivery| {
+            delivery.state == TrackingState::Delivered && groups.contains(delivery.destination.as_str())
+        };
+        shown.map(describe).filter(|delivery| !is_summary(delivery)).collect()
     }
 
     fn is_visible_to(&self, viewer: &Viewer) -> bool {

@@ -161,9 +161,8 @@ impl Email {
             subject: self.content.subject(&fields, audience)?,
             body: self.content.body(fields, audience)?,
             is_html: self.spec.html,
-            alternative: None,
             waits_for_deferred: self.failures < MAX_DEFERRALS,
-            attachments: Vec::new(),
+            ..Mail::default()
         };
 
         let settings = (self.views)().settings();

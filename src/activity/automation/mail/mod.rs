@@ -64,11 +64,13 @@ pub struct Mail {
     pub alternative: Option<String>,
     /// Send to no one if the server defers a recipient, so that the message can be sent again.
     pub waits_for_deferred: bool,
+    /// Send to no one if the server refuses a recipient.
+    pub needs_all: bool,
     /// The files that follow the body.
     pub attachments: Vec<Attachment>,
 }
 
-/// A text file in a message.
+/// A file in a message.
 #[derive(Debug, Clone)]
 pub struct Attachment {
     /// The name of the file.
@@ -76,7 +78,7 @@ pub struct Attachment {
     /// Its media type, such as `text/csv; charset=utf-8`.
     pub media_type: &'static str,
     /// Its content.
-    pub text: String,
+    pub content: Vec<u8>,
 }
 
 impl Mail {
@@ -121,7 +123,12 @@ pub enum SendError {
 }
 
 /// Signs `mail` and sends it through the cluster's mail server, without retrying. An empty ID is generated.
-pub fn send_once(node: NodeHandle, mut mail: Mail) -> BoxFuture<'static, Result<(), SendError>> {
+pub fn send_once(node: NodeHandle, mail: Mail) -> BoxFuture<'static, Result<(), SendError>> {
+    send_within(node, mail, REQUEST_TIMEOUT)
+}
+
+/// Like [`send_once`], with another time limit.
+pub fn send_within(node: NodeHandle, mut mail: Mail, timeout: Duration) -> BoxFuture<'static, Result<(), SendError>> {
     Box::pin(async move {
         let view = node.view();
         let settings = view.settings();
@@ -133,7 +140,10 @@ pub fn send_once(node: NodeHandle, mut mail: Mail) -> BoxFuture<'static, Result<
             if mail.id.is_empty() {
                 mail.id = new_id()?;
             }
-            unsealed(&node, server).await?.send(&mail.signed(&settings)).await
+            unsealed(&node, server, timeout)
+                .await?
+                .send(&mail.signed(&settings))
+                .await
         };
         send.await
             .map_err(|error| SendError::Failed(server.name.clone(), error))
@@ -146,7 +156,7 @@ fn new_id() -> io::Result<String> {
     ))
 }
 
-async fn unsealed(node: &NodeHandle, server: &Object<SmtpServer>) -> Result<Mailer, MailError> {
+async fn unsealed(node: &NodeHandle, server: &Object<SmtpServer>, timeout: Duration) -> Result<Mailer, MailError> {
     let context = Secret::context(Kind::SmtpServer, &server.name);
     let spec = &server.spec;
     let mut password = None;
@@ -159,7 +169,7 @@ async fn unsealed(node: &NodeHandle, server: &Object<SmtpServer>) -> Result<Mail
             *plaintext = Some(node.unseal(&context, &secret.sealed).await.map_err(io::Error::other)?);
         }
     }
-    Mailer::new(spec, password, key.as_ref().map(|key| key.as_slice()), REQUEST_TIMEOUT)
+    Mailer::new(spec, password, key.as_ref().map(|key| key.as_slice()), timeout)
 }
 
 /// Logs in to `server`, and sends a message if there is a recipient. Adds what has succeeded to `steps`.
@@ -170,7 +180,7 @@ pub fn test<'a>(
     steps: &'a mut Vec<String>,
 ) -> BoxFuture<'a, Result<(), MailError>> {
     Box::pin(async move {
-        let mailer = unsealed(node, server).await?;
+        let mailer = unsealed(node, server, REQUEST_TIMEOUT).await?;
         if let Some(tokens) = &mailer.tokens {
             tokens.forget().await;
         }
@@ -231,6 +241,9 @@ pub enum MailError {
     #[error("{0}")]
     #[hint("the other recipients have the message")]
     Partial(Box<Self>),
+    /// The message may have been accepted.
+    #[error("the server has not confirmed the message: {0}")]
+    Unconfirmed(Box<Self>),
     #[error("the server deferred the message: {code} {text}")]
     MessageDeferred { code: u16, text: String },
     /// Unlike the other errors, this one depends on the content of the message.
@@ -289,8 +302,18 @@ impl Mailer {
     pub async fn send(&self, mail: &Mail) -> Result<(), MailError> {
         let message = self.format(mail)?;
         let timeout = self.timeout;
-        let result = tokio::time::timeout(timeout, self.submit(mail, &message)).await;
-        let (mut session, refusal) = result.map_err(|_| MailError::Timeout(timeout))??;
+        let deadline = tokio::time::Instant::now() + timeout;
+        let addressed = tokio::time::timeout_at(deadline, self.address(mail)).await;
+        let (mut session, refusal) = addressed.map_err(|_| MailError::Timeout(timeout))??;
+
+        let sent = tokio::time::timeout_at(deadline, session.command(&message, 2, "the message")).await;
+        sent.unwrap_or(Err(MailError::Timeout(timeout)))
+            .map_err(|error| match error {
+                MailError::Rejected { code, text, .. } if code >= 500 => MailError::MessageRejected { code, text },
+                MailError::Rejected { code, text, .. } => MailError::MessageDeferred { code, text },
+                error => MailError::Unconfirmed(Box::new(error)),
+            })?;
+
         let _ = tokio::time::timeout(QUIT_TIMEOUT, session.command("QUIT", 2, "QUIT")).await;
         refusal.map_or(Ok(()), |error| Err(MailError::Partial(Box::new(error))))
     }
@@ -348,9 +371,14 @@ impl Mailer {
                 Some(both) => MultiPart::mixed().multipart(both),
                 None => MultiPart::mixed().singlepart(part(content_type, &mail.body)),
             };
-            for Attachment { name, media_type, text } in mail.attachments.clone() {
+            for Attachment {
+                name,
+                media_type,
+                content,
+            } in mail.attachments.clone()
+            {
                 let content_type = ContentType::parse(media_type).map_err(io::Error::other)?;
-                parts = parts.singlepart(lettre::message::Attachment::new(name).body(text, content_type));
+                parts = parts.singlepart(lettre::message::Attachment::new(name).body(content, content_type));
             }
             message.multipart(parts)?
         }
@@ -397,12 +425,8 @@ impl Mailer {
         Ok(session)
     }
 
-    /// Returns the session, and the refusal of a recipient if there was one.
-    async fn submit(
-        &self,
-        mail: &Mail,
-        message: &str,
-    ) -> Result<(Session<Box<dyn Stream>>, Option<MailError>), MailError> {
+    /// Returns a session that awaits the message, and the refusal of a recipient if there was one.
+    async fn address(&self, mail: &Mail) -> Result<(Session<Box<dyn Stream>>, Option<MailError>), MailError> {
         let mut session = self.begin(&mut Vec::new()).await?;
 
         let mut refusal = None;
@@ -417,18 +441,12 @@ impl Mailer {
             }
         }
 
-        if let Some(error) = refusal.take_if(|_| !has_recipient) {
+        if let Some(error) = refusal.take_if(|_| !has_recipient || mail.needs_all) {
             return Err(error);
         }
 
         session.command("DATA", 3, "DATA").await?;
-        match session.command(message, 2, "the message").await {
-            Err(MailError::Rejected { code, text, .. }) if code >= 500 => {
-                Err(MailError::MessageRejected { code, text })
-            }
-            Err(MailError::Rejected { code, text, .. }) => Err(MailError::MessageDeferred { code, text }),
-            result => result.map(|_| (session, refusal)),
-        }
+        Ok((session, refusal))
     }
 
     /// Returns a session that is encrypted as configured, and the server's extensions.
@@ -589,10 +607,9 @@ mod tests {
             to: vec!["ops@example.org".to_owned()],
             subject: format!("a\r\nBcc: x@example.org =?utf-8?q?=0A?= {}", "x".repeat(2000)),
             body: "\r\n.\r\nMAIL FROM:<x>\n.\n\r.\r".to_owned(),
-            is_html: false,
             alternative: Some("\r\n.\r\n".to_owned()),
             waits_for_deferred: true,
-            attachments: Vec::new(),
+            ..Mail::default()
         }
     }
 

@@ -6,27 +6,21 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use argosy_model::catalog::SmtpServer;
+use argosy_net::oauth::{AccessToken, MAX_RESPONSE_BYTES, TokenRefusal};
 use argosy_net::outbound::{PooledClient, RequestError, RequestLimits};
 use argosy_util::crypto::sha256;
-use argosy_util::text::excerpt;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http::StatusCode;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
 const MICROSOFT_SCOPE: &str = "https://outlook.office365.com/.default";
 const GOOGLE_SCOPE: &str = "https://mail.google.com/";
-const MAX_RESPONSE_BYTES: usize = 64 * 1024;
-const MAX_DESCRIPTION_CHARS: usize = 300;
-/// The lifetime that is assumed if the endpoint states none.
-const DEFAULT_LIFETIME_SECS: u64 = 300;
-const MAX_LIFETIME_SECS: u64 = 24 * 3600;
 const ASSERTION_LIFETIME_SECS: u64 = 600;
 /// Number of cached tokens at which those that no mailer holds are dropped.
 const MAX_CACHED_TOKENS: usize = 64;
@@ -49,10 +43,8 @@ struct Token {
 pub enum TokenError {
     #[error(transparent)]
     Request(#[from] RequestError),
-    #[error("the token endpoint returned {status}: {description}")]
-    Refused { status: StatusCode, description: String },
-    #[error("the response has no `access_token`; check `oauth_token_url`")]
-    InvalidResponse,
+    #[error(transparent)]
+    Refusal(#[from] TokenRefusal),
     #[error("`oauth_service_account_key` is not the JSON key of a service account")]
     InvalidKey,
 }
@@ -177,27 +169,13 @@ impl TokenSource {
         let started = Instant::now();
         let response = self.client.send(request.map_err(|_| RequestError::InvalidUrl)?).await?;
 
-        let status = response.status();
-        let body = serde_json::from_slice::<Value>(response.body()).unwrap_or_default();
-        if !status.is_success() {
-            let text = ["error", "error_description"].map(|name| body[name].as_str().unwrap_or_default());
-            let text = text
-                .join(" ")
-                .replace(&*String::from_utf8_lossy(&self.secret), "[redacted]");
-            let description = excerpt(&text, MAX_DESCRIPTION_CHARS);
-            return Err(TokenError::Refused { status, description });
-        }
-
-        let secret = body["access_token"].as_str().filter(|token| !token.is_empty());
-        // Microsoft's first endpoint sends the number as a string.
-        let lifetime = body["expires_in"]
-            .as_u64()
-            .or_else(|| body["expires_in"].as_str()?.parse().ok());
-        let lifetime = Duration::from_secs(lifetime.unwrap_or(DEFAULT_LIFETIME_SECS).min(MAX_LIFETIME_SECS));
+        let credential = String::from_utf8_lossy(&self.secret);
+        let AccessToken { secret, renew_at } =
+            AccessToken::read(response.status(), response.body(), &credential, started)?;
 
         Ok(Token {
-            secret: Zeroizing::new(secret.ok_or(TokenError::InvalidResponse)?.to_owned()),
-            renew_at: started + lifetime * 4 / 5,
+            secret,
+            renew_at,
             is_reused: false,
         })
     }

@@ -20,6 +20,9 @@ operations! {
     /// Get a file by its tracking ID.
     GetFile: GET "/api/v1/files/{id}", Auditor + Tenants { Path id: String } -> TrackedFile;
 
+    /// Get a signed statement of where a file was delivered, and when it was collected.
+    GetProof: GET "/api/v1/files/{id}/proof", Auditor + Tenants { Path id: String, Query filter: ProofFilter } -> Proof;
+
     /// Deliver files again, from the source or the archive.
     ///
     /// The deliveries are durably queued when the request returns. Each file has its own result.
@@ -32,6 +35,21 @@ operations! {
     ///
     /// The period starts today by default. Without an end, it includes the next due time of each `expected-file`.
     ListDeadlines: GET "/api/v1/deadlines", Viewer + Tenants { Query filter: AccountFilter, Query period: Period } -> DueTimes;
+}
+
+/// What a proof of delivery covers.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ProofFilter {
+    /// Only the deliveries to this partner, so that it learns nothing about others.
+    pub partner: Option<Name>,
+}
+
+/// A proof of delivery.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Proof {
+    /// A page of text that says how to verify it, followed by its signature with an SSH host key.
+    pub text: String,
 }
 
 /// Maximum number of files in one request to send them again.
@@ -147,6 +165,9 @@ pub struct ResendSelection {
     #[serde(default)]
     #[schemars(length(min = 1, max = 8192))]
     pub destination: Option<String>,
+    /// Only to this partner, where a file went to several.
+    #[serde(default)]
+    pub partner: Option<Name>,
 }
 
 /// The results of a request to send files again.

@@ -86,6 +86,9 @@ pub struct PartnerSummary {
     pub name: Name,
     /// The name of the company, or an empty string.
     pub company: String,
+    /// Its customer numbers and EDI addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub identifiers: Vec<String>,
     /// Set while the deliveries to it are paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<PauseEnd>,

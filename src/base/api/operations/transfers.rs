@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use argosy_model::catalog::tables::change_requests::Person;
-use argosy_model::catalog::{ObjectKey, Pause};
+use argosy_model::catalog::{ObjectKey, PartnerKey, Pause, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
@@ -53,6 +53,33 @@ operations! {
     ForgetFiles: POST "/api/v1/transfers/{name}/files/forget", Owner + Tenants {
         Path name: Name, Body selection: FileSelection,
     } -> Count;
+    /// Find the partner to which a `partner_key` would deliver a sample file. Nothing is stored.
+    TestPartnerKey: POST "/api/v1/partner-key-tests", Operator + Tenants { Body sample: KeySample } -> KeyMatch;
+}
+
+/// A file, and where a transfer would look for its key.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct KeySample {
+    /// The destination's `partner_key`.
+    pub key: PartnerKey,
+    /// The source's `regex`.
+    pub regex: Option<String>,
+    /// The tenant of the transfer.
+    pub tenant: Option<Name>,
+    /// The name of the file.
+    pub name: String,
+    /// Its content.
+    pub content: String,
+}
+
+/// Where a sample file would go.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct KeyMatch {
+    /// The partner that it names.
+    pub partner: Name,
+    /// The folder in which the route to that partner begins.
+    pub folder: StoragePath,
 }
 
 /// The end of a pause.

@@ -768,16 +768,24 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
             actor: command.actor.to_string(),
             role,
         }),
-        None if role < AdminRole::Owner && rights.tenants.is_none() => check_as2_unchanged(view, transaction),
+        None if role < AdminRole::Owner && rights.tenants.is_none() => check_routes_unchanged(view, transaction),
         None => Ok(()),
     }
 }
 
-/// Checks that `transaction` changes no AS2 settings, nor the tenant that limits them.
-fn check_as2_unchanged(view: &View, transaction: &Transaction) -> Result<(), Denial> {
+/// Checks that `transaction` changes no outgoing folder and no AS2 settings, nor the tenant that limits those.
+fn check_routes_unchanged(view: &View, transaction: &Transaction) -> Result<(), Denial> {
     let denial = |name: &Name| Denial::As2ByOperator { partner: name.clone() };
     for (name, spec) in &transaction.puts {
         let Spec::Partner(partner) = spec else { continue };
+        let folder = view
+            .partners
+            .get(name)
+            .and_then(|old| old.spec.outgoing_folder.as_ref());
+        if folder != partner.outgoing_folder.as_ref() {
+            return Err(Denial::OutgoingFolderByOperator { partner: name.clone() });
+        }
+
         let moves = view
             .partners
             .get(name)

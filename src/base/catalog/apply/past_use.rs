@@ -9,7 +9,6 @@ use argosy_model::ids::Name;
 use argosy_state_machine::Change;
 
 use super::Touched;
-use crate::rules::crossing::may_share;
 
 /// Follows the change from `before` to `next`, and returns the changed rows.
 pub(super) fn follow(
@@ -165,7 +164,7 @@ fn check_joining<'a>(
             });
         }
 
-        if !may_share(view, &former.name, &partner.name) {
+        if !view.may_share(&former.name, &partner.name) {
             return Err(Violation::AccountOfOtherPartner {
                 account: account.clone(),
                 former: former.name.clone(),
@@ -193,7 +192,7 @@ fn check_adoptions(before: &View, next: &View, keys: &BTreeSet<ObjectKey>) -> Re
     for (former, past) in rows.filter(|(key, _)| key.kind == Kind::Partner) {
         for released in past.folders.iter().map(|held| next.place(&held.folder)) {
             for (partner, place, folder) in &adopted {
-                if place.overlaps(&released) && !may_share(next, &former.name, partner) {
+                if place.overlaps(&released) && !next.may_share(&former.name, partner) {
                     return Err(Violation::FolderOfOtherPartner {
                         partner: Name::clone(partner),
                         folder: folder.clone(),

@@ -43,15 +43,6 @@ pub(super) fn check(before: &View, next: &View, affected: &BTreeSet<ObjectKey>) 
         .try_for_each(|partner| routes.check_waiting_files(partner))
 }
 
-/// Returns whether files may pass between two partners.
-pub(crate) fn may_share(view: &View, left: &Name, right: &Name) -> bool {
-    let names = |own: &Name, other: &Name| {
-        let partner = view.partners.get(own);
-        partner.is_some_and(|partner| partner.spec.shares_files_with.allows(|listed| listed == other))
-    };
-    left == right || names(left, right) || names(right, left)
-}
-
 /// Returns whether a file of the partners `owners` may be moved between two folders. A file without one may have come
 /// from any partner whose files can get to `from`.
 pub(super) fn may_move(view: &Arc<View>, mut owners: BTreeSet<Name>, from: StoragePath, to: StoragePath) -> bool {
@@ -70,7 +61,7 @@ pub(super) fn may_move(view: &Arc<View>, mut owners: BTreeSet<Name>, from: Stora
     }
 
     let recipients = partners(Side::Recipients, to);
-    let may_receive = |recipient: &Name| owners.iter().all(|owner| may_share(view, owner, recipient));
+    let may_receive = |recipient: &Name| owners.iter().all(|owner| view.may_share(owner, recipient));
     recipients.keys().all(may_receive)
 }
 
@@ -276,7 +267,7 @@ impl<'a> Routes<'a> {
     fn check_pairs(&self, key: &ObjectKey, senders: &Partners, recipients: &Partners) -> Result<(), Violation> {
         for (sender, before) in senders {
             let mut recipients = recipients.iter();
-            let Some((recipient, after)) = recipients.find(|(recipient, _)| !may_share(self.view, sender, recipient))
+            let Some((recipient, after)) = recipients.find(|(recipient, _)| !self.view.may_share(sender, recipient))
             else {
                 continue;
             };
@@ -338,7 +329,7 @@ impl<'a> Routes<'a> {
         };
         let is_foreign = |other: &&Object<Transfer>| {
             let owner = other.spec.partner.as_deref();
-            owner.is_some_and(|owner| !may_share(self.view, partner, owner))
+            owner.is_some_and(|owner| !self.view.may_share(partner, owner))
         };
         match spec.competitors(&transfer.name, self.view).find(is_foreign) {
             Some(other) => Err(Violation::PartnersCompete {

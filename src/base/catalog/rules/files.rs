@@ -282,7 +282,7 @@ fn check_rename(
     check_content()?;
 
     for recipient in gained.difference(&owners) {
-        if !owners.iter().all(|owner| crossing::may_share(view, owner, recipient)) {
+        if !owners.iter().all(|owner| view.may_share(owner, recipient)) {
             return Err(FileRefusal::OtherPartner);
         }
     }

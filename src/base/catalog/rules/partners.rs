@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_model::catalog::limits::MAX_PARTNER_OBJECTS;
-use argosy_model::catalog::{Denial, Kind, ObjectKey, Transaction, View, Violation};
+use argosy_model::catalog::{Denial, Kind, Object, ObjectKey, Partner, Transaction, View, Violation};
 
 use super::restricted::restricted_target;
 use crate::apply::Touched;
@@ -20,6 +20,10 @@ pub(crate) fn check(before: &View, next: &View, touched: &Touched) -> Result<(),
         let Some(partner) = next.partner_of(key.kind, key.name.as_str()) else {
             continue;
         };
+        if key.kind == Kind::Partner {
+            check_identifiers(next, partner)?;
+        }
+
         let earlier = before.partner_of(key.kind, key.name.as_str());
         if earlier.is_none_or(|earlier| earlier.name != partner.name || earlier.spec.tenant != partner.spec.tenant) {
             partners.insert(&partner.name);
@@ -46,6 +50,21 @@ pub(crate) fn check(before: &View, next: &View, touched: &Touched) -> Result<(),
         check_storages(next)?;
     }
 
+    Ok(())
+}
+
+/// Checks that no other partner of the tenant has an identifier of `partner`.
+fn check_identifiers(view: &View, partner: &Object<Partner>) -> Result<(), Violation> {
+    for identifier in &partner.spec.identifiers {
+        let mut owners = view.partners_with_identifier(partner.spec.tenant.as_deref(), identifier);
+        if let Some(other) = owners.find(|other| other.name != partner.name) {
+            return Err(Violation::IdentifierTaken {
+                identifier: identifier.clone(),
+                partner: partner.name.clone(),
+                other: other.name.clone(),
+            });
+        }
+    }
     Ok(())
 }
 

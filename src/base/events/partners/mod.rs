@@ -6,7 +6,7 @@ mod tests;
 
 use std::fmt;
 
-use argosy_model::catalog::{ExpectedFile, Kind, Object, ObjectId, Partner, StoragePath, View};
+use argosy_model::catalog::{ExpectedFile, Kind, Object, ObjectId, Partner, StoragePath, TransferDestination, View};
 use argosy_model::ids::Name;
 use serde::{Deserialize, Serialize};
 
@@ -127,6 +127,10 @@ pub(crate) fn of_credential(view: &View, id: ObjectId) -> Option<&Object<Partner
 
 /// Returns the partner at the destination of `transfer` that events call `label`.
 fn of_destination<'a>(view: &'a View, transfer: &Name, label: &str) -> Option<&'a Object<Partner>> {
+    if let Some((_, partner)) = TransferDestination::split_member_label(label) {
+        return view.partner_of(Kind::Partner, partner);
+    }
+
     let destinations = &view.transfers.get(transfer)?.spec.destinations;
     let exact = destinations.iter().find(|destination| destination.label() == label);
     // In an event, the dates in a folder have been filled in.

@@ -6,6 +6,7 @@ use imbl::OrdSet;
 
 use super::{ObjectKey, Spec};
 use crate::ids::{Name, skeleton};
+use crate::routing::comparable;
 
 /// A property by which objects are found.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +23,10 @@ pub(super) enum Label {
     As2,
     /// It is a partner with this AS2 name.
     As2Name(Arc<str>),
+    /// It is a partner of this tenant with an identifier of this [`comparable`] form.
+    Identifier(Option<Name>, Arc<str>),
+    /// It is a partner of this tenant in this group.
+    PartnerGroup(Option<Name>, Name),
 }
 
 /// Returns a hash that is the same for all names that can be mistaken for `name`.
@@ -42,7 +47,18 @@ impl Label {
         {
             labels.extend([Self::As2, Self::As2Name(as2.partner_name.as_str().into())]);
         }
+        if let Spec::Partner(partner) = spec {
+            let label = |identifier: &String| Self::identifier(spec.tenant(), identifier);
+            labels.extend(partner.identifiers.iter().map(label));
+
+            let groups = partner.partner_groups.iter().cloned();
+            labels.extend(groups.map(|group| Self::PartnerGroup(spec.tenant().cloned(), group)));
+        }
         labels.into()
+    }
+
+    pub fn identifier(tenant: Option<&Name>, identifier: &str) -> Self {
+        Self::Identifier(tenant.cloned(), comparable(identifier).into())
     }
 }
 

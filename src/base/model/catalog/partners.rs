@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::folders::{FolderUser, Relation, Role};
+use super::labels::Label;
 use super::{Account, Kind, Object, ObjectKey, Partner, Ref, StoragePath, Transfer, TransferDestination, View};
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -30,6 +31,35 @@ impl View {
             _ => self.partners.get(&self.objects(kind).partner(name)?)?,
         };
         Some(partner)
+    }
+
+    /// Iterates over the partners of `tenant` that have `identifier`. A valid view has at most one.
+    pub fn partners_with_identifier<'a>(
+        &'a self,
+        tenant: Option<&Name>,
+        identifier: &str,
+    ) -> impl Iterator<Item = &'a Object<Partner>> + use<'a> {
+        let partners = self.partners.labelled(Label::identifier(tenant, identifier));
+        partners.map(|partner| &**partner)
+    }
+
+    /// Iterates over the partners of `tenant` that are in `group`, in order of name.
+    pub fn partners_in_group<'a>(
+        &'a self,
+        tenant: Option<&Name>,
+        group: &Name,
+    ) -> impl Iterator<Item = &'a Arc<Object<Partner>>> + use<'a> {
+        self.partners
+            .labelled(Label::PartnerGroup(tenant.cloned(), group.clone()))
+    }
+
+    /// Returns whether files may pass between two partners.
+    pub fn may_share(&self, left: &Name, right: &Name) -> bool {
+        let names = |own: &Name, other: &Name| {
+            let partner = self.partners.get(own);
+            partner.is_some_and(|partner| partner.spec.shares_files_with.allows(|listed| listed == other))
+        };
+        left == right || names(left, right) || names(right, left)
     }
 
     /// Returns the partner that has `location` in one of its `folders`.

@@ -46,6 +46,10 @@ impl FileWriter for Upload {
         self.resumed_size
     }
 
+    fn announce(&mut self, key: &str, size: u64) {
+        self.writer.announce(key, size);
+    }
+
     fn set_modified(&mut self, time: UnixMillis) {
         self.modified = Some(time);
     }

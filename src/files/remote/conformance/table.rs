@@ -43,7 +43,10 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
         "check_available begin_temporary begin_direct read_temporary",
     ),
     ("TransferBackend", "temporary_state discard_temporary list_temporaries"),
-    ("FileWriter", "resumed_size write copy_from set_modified finish abort"),
+    (
+        "FileWriter",
+        "announce resumed_size write copy_from set_modified finish abort",
+    ),
     // This is a setting.
     ("Policy", "hashes_uploads"),
 ];

@@ -3,6 +3,7 @@
 //! `DELETE`, and `MOVE` onto an existing name, remove a whole tree in WebDAV. Both are therefore sent only after a
 //! check of what they would remove. The protocol cannot make the check and the change atomic.
 
+mod api;
 mod location;
 mod multistatus;
 mod session;
@@ -24,6 +25,7 @@ use reqwest::Url;
 use rustls::ClientConfig;
 use zeroize::Zeroizing;
 
+pub use self::api::ApiConnector;
 use self::multistatus::{Member, Multistatus};
 use self::session::{Request, Session};
 use self::transfer::{Download, Upload};
@@ -65,6 +67,8 @@ pub struct HttpConnector {
     dialect: Dialect,
     base: Url,
     authorization: Option<HeaderValue>,
+    /// The password or the token.
+    secret: Zeroizing<String>,
     login_method: &'static str,
     tls: Arc<ClientConfig>,
     dialer: Dialer,
@@ -90,11 +94,7 @@ impl HttpConnector {
             HttpLogin::Basic(user, _) if user.contains(':') => {
                 return Err(invalid("HTTP does not allow a colon in `username`"));
             }
-            HttpLogin::Basic(user, password) => {
-                let mut value = Zeroizing::new("Basic ".to_owned());
-                BASE64_STANDARD.encode_string(Zeroizing::new(format!("{user}:{}", **password)).as_bytes(), &mut value);
-                ("password", Some(value))
-            }
+            HttpLogin::Basic(user, password) => ("password", Some(basic_authorization(user, password))),
             HttpLogin::Bearer(token) => ("bearer token", Some(format!("Bearer {}", token.trim()).into())),
         };
 
@@ -108,11 +108,21 @@ impl HttpConnector {
             dialect,
             base: url.url().clone(),
             authorization,
+            secret: match login {
+                HttpLogin::Anonymous => Zeroizing::default(),
+                HttpLogin::Basic(_, secret) | HttpLogin::Bearer(secret) => secret.clone(),
+            },
             login_method,
             tls,
             dialer,
         })
     }
+}
+
+fn basic_authorization(user: &str, password: &str) -> Zeroizing<String> {
+    let mut value = Zeroizing::new("Basic ".to_owned());
+    BASE64_STANDARD.encode_string(Zeroizing::new(format!("{user}:{password}")).as_bytes(), &mut value);
+    value
 }
 
 #[async_trait]

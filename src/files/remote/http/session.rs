@@ -34,7 +34,9 @@ const MAX_IDLE_BEFORE_CHANGE: Duration = Duration::from_secs(1);
 pub(super) struct Request {
     method: Method,
     pub url: Url,
-    headers: Vec<(&'static str, String)>,
+    headers: Vec<(String, String)>,
+    /// The values of the headers that no error may quote.
+    secrets: Vec<String>,
     body: Bytes,
 }
 
@@ -44,6 +46,7 @@ impl Request {
             method,
             url,
             headers: Vec::new(),
+            secrets: Vec::new(),
             body: Bytes::new(),
         }
     }
@@ -55,9 +58,14 @@ impl Request {
         ))
     }
 
-    pub fn header(mut self, name: &'static str, value: &str) -> Self {
-        self.headers.push((name, value.to_owned()));
+    pub fn header(mut self, name: &str, value: &str) -> Self {
+        self.headers.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    pub fn secret_header(mut self, name: &str, value: &str) -> Self {
+        self.secrets.push(value.to_owned());
+        self.header(name, value)
     }
 
     pub fn body(mut self, body: Bytes) -> Self {
@@ -179,7 +187,7 @@ impl Session {
             builder = builder.header(AUTHORIZATION, authorization);
         }
         for (name, value) in &request.headers {
-            builder = builder.header(*name, value);
+            builder = builder.header(name, value);
         }
 
         let invalid = |_| RemoteError::InvalidName("the path is not valid in a URL".into());
@@ -354,18 +362,24 @@ impl Response {
         Ok(chunk)
     }
 
-    /// Reads the rest of a short body, so that the connection stays open.
-    pub async fn discard(mut self) {
+    /// Returns as much of the body as arrives in time, and stops after `limit` bytes.
+    pub async fn start_of_body(&mut self, limit: usize) -> Vec<u8> {
         let timeout = self.session.connector.dialer.timeout;
+        let mut body = Vec::new();
         let read = async {
-            let mut bytes = 0;
-            while bytes <= MAX_DISCARDED_BYTES
+            while body.len() <= limit
                 && let Ok(Some(chunk)) = self.chunk().await
             {
-                bytes += chunk.len();
+                body.extend(chunk);
             }
         };
         let _ = tokio::time::timeout(timeout, read).await;
+        body
+    }
+
+    /// Reads the rest of a short body, so that the connection stays open.
+    pub async fn discard(mut self) {
+        self.start_of_body(MAX_DISCARDED_BYTES).await;
     }
 
     /// Fails unless the response has the status `expected`.
@@ -388,8 +402,31 @@ impl Response {
         }
     }
 
-    pub async fn into_error(self) -> RemoteError {
+    /// Returns `body` without the credentials of the request, which some servers quote.
+    fn without_secrets(&self, body: &[u8]) -> String {
+        let connector = &self.session.connector;
+        let authorization = connector.authorization.iter().filter_map(|value| value.to_str().ok());
+        let values = self.request.secrets.iter().map(String::as_str).chain(authorization);
+        // The last word follows a scheme such as `Bearer`.
+        let secrets = values.filter_map(|value| value.split_whitespace().next_back());
+
+        let mut text = String::from_utf8_lossy(body).into_owned();
+        for secret in secrets
+            .chain([connector.secret.trim()])
+            .filter(|secret| !secret.is_empty())
+        {
+            text = text.replace(secret, "[redacted]");
+        }
+        text
+    }
+
+    pub async fn into_error(mut self) -> RemoteError {
         let status = self.status;
+        if self.request.method == Method::POST {
+            let body = self.start_of_body(MAX_DISCARDED_BYTES).await;
+            return api_error(status, &printable(self.without_secrets(&body).as_bytes()));
+        }
+
         let method = &self.request.method;
         let error = match self.redirect_target() {
             // The query can contain a secret.
@@ -409,6 +446,21 @@ impl Response {
         };
         self.discard().await;
         error
+    }
+}
+
+/// Returns the error that an API has reported with `status` and `words`.
+fn api_error(status: StatusCode, words: &str) -> RemoteError {
+    let message = format!("{status} {words}").trim_end().to_owned();
+    match status.as_u16() {
+        401 => RemoteError::LoginRefused(Message::new(message)),
+        408 | 429 | 503 => RemoteError::Deferred(Message::new(format!("the API is unavailable: {message}"))),
+        // A server redirects in this way both to its login page and after it has taken a form.
+        302 | 303 => RemoteError::Unreachable(Message::new(format!(
+            "the API redirects instead of replying: {message}"
+        ))),
+        502 | 504 => RemoteError::Unreachable(Message::new(format!("a gateway has lost the API's reply: {message}"))),
+        _ => RemoteError::Denied(message),
     }
 }
 

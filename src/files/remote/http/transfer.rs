@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use argosy_net::http_client::Connection;
 use argosy_util::error::Message;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -131,22 +132,27 @@ pub(super) struct Upload {
 
 enum UploadState {
     Buffering(BytesMut),
-    Streaming(ChunkedPut),
+    Streaming(ChunkedBody),
     Failed(RemoteError),
 }
 
-/// A `PUT` whose body is being sent.
-struct ChunkedPut {
+/// A request whose body is being sent.
+pub(super) struct ChunkedBody {
     /// `None` ends the body. Closing the channel without it fails the request, so that no server takes a part for the
     /// whole.
     chunks: mpsc::Sender<Option<Bytes>>,
-    response: BoxFuture<'static, Result<Response, RemoteError>>,
+    pub response: BoxFuture<'static, Result<Response, RemoteError>>,
 }
 
-impl ChunkedPut {
+impl ChunkedBody {
     async fn start(session: &Arc<Session>, request: &Request) -> Result<Self, RemoteError> {
         // The body cannot be sent twice, so a connection that the server is about to close is not worth the risk.
         let connection = session.reconnect(&request.url).await?;
+        Ok(Self::on(session, connection, request.clone()))
+    }
+
+    /// Prepares `request`, which starts with the first chunk.
+    pub fn on(session: &Arc<Session>, connection: Connection, request: Request) -> Self {
         let (chunks, mut receiver) = mpsc::channel::<Option<Bytes>>(1);
         let frames = stream::poll_fn(move |context| {
             receiver.poll_recv(context).map(|message| match message {
@@ -155,11 +161,11 @@ impl ChunkedPut {
             })
         });
         let body = StreamBody::new(frames).boxed_unsync();
-        let response = Box::pin(session.clone().exchange(connection, request.clone(), body));
-        Ok(Self { chunks, response })
+        let response = Box::pin(session.clone().exchange(connection, request, body));
+        Self { chunks, response }
     }
 
-    async fn send(&mut self, session: &Session, chunk: Option<Bytes>) -> Result<(), RemoteError> {
+    pub async fn send(&mut self, session: &Session, chunk: Option<Bytes>) -> Result<(), RemoteError> {
         let send = async {
             tokio::select! {
                 biased;
@@ -205,7 +211,7 @@ impl Writer for Upload {
                     return Ok(UploadState::Buffering(buffer));
                 }
                 UploadState::Buffering(buffer) => {
-                    let mut put = ChunkedPut::start(&self.session, &self.request).await?;
+                    let mut put = ChunkedBody::start(&self.session, &self.request).await?;
                     put.send(&self.session, Some(buffer.freeze())).await?;
                     put
                 }

@@ -295,7 +295,7 @@ impl SftpConnector {
                             offered.join(", ")
                         }
                     ),
-                    "check `username`, `password` and `private_key`; set a new password with `--password-file`",
+                    "check `username`, `password` and `private_key` (`--password-file`)",
                 )));
             }
         }

@@ -77,6 +77,14 @@ pub(super) fn transfer(view: &View, name: &Name) -> Option<User> {
     let mut permissions = vec![permission(&label, &spec.input().folder, takes)];
     permissions.extend(spec.outputs().iter().map(|to| permission(&label, &to.folder, "write")));
 
+    let to_partners = spec.destinations.iter().filter(|to| to.finds_partners());
+    permissions.extend(to_partners.map(|to| Permission {
+        storage: EVERY_STORAGE.to_owned(),
+        folder: "/".to_owned(),
+        exceptions: format!("only the outgoing folders of {}", to.label()),
+        ..permission(&label, &spec.input().folder, "write")
+    }));
+
     let account = Account {
         tenant: spec.tenant.clone(),
         ..Account::default()

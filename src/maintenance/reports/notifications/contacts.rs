@@ -94,6 +94,10 @@ fn only_recipient<'a>(view: &'a View, alert: &Alert) -> Option<&'a Object<Partne
     }
 
     let destinations = &view.transfers.get(&alert.subject.name)?.spec.destinations;
+    if destinations.iter().any(|to| to.finds_partners()) {
+        return None;
+    }
+
     let mut recipients = destinations
         .iter()
         .filter_map(|destination| match destination.as2_partner.as_deref() {
@@ -124,6 +128,7 @@ pub(super) fn concerns<'a>(view: &View, id: &'a str, alert: &'a Alert, origins: 
             owner(view, alert, &[Kind::Account, Kind::Partner])
         }
         Cause::NotRemoved
+        | Cause::UnknownKey
         | Cause::Misconfigured
         | Cause::Unmatched
         | Cause::Incomplete

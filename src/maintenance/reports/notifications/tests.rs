@@ -71,10 +71,7 @@ impl World {
     /// Returns an open alert that has begun now, about one file.
     fn alert(&self, cause: Cause, subject: ObjectKey, partner: &str) -> Alert {
         let path = VirtualPath::parse(b"/secret/ours.csv").unwrap();
-        let file = AlertFile {
-            location: StoragePath::new(&name("files"), &path),
-            id: Some("f1".to_owned()),
-        };
+        let file = AlertFile::new(StoragePath::new(&name("files"), &path), Some("f1".to_owned()));
 
         Alert {
             cause,

@@ -150,7 +150,8 @@ fn plain_lists(kind: Kind) -> &'static str {
              servers"
         }
         Kind::Partner => {
-            "certificates contacts folders gateways legal_holds our_accounts pinned_certificates receipt_urls"
+            "certificates contacts folders gateways identifiers legal_holds our_accounts partner_groups \
+             pinned_certificates receipt_urls"
         }
         Kind::ReportSchedule => "to",
         Kind::Script => "writable_storages",
@@ -160,10 +161,10 @@ fn plain_lists(kind: Kind) -> &'static str {
         }
         Kind::Settings => "except_networks exempt_networks kinds operators required_for temporary_names",
         Kind::SmtpServer | Kind::VaultServer => "pinned_certificates",
-        Kind::Storage => "admin_endpoints gateways host_keys pinned_certificates",
+        Kind::Storage => "admin_endpoints gateways headers host_keys pinned_certificates",
         Kind::StorageKey => "marked_in used_in",
         Kind::Tenant => "calendars certificates folders gateways groups pgp_keys scanners scripts smtp_servers",
-        Kind::Transfer => "destinations exclude keys names recipients signers steps",
+        Kind::Transfer => "destinations exclude keys names recipients signers steps to",
         _ => "",
     }
 }

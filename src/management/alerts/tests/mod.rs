@@ -32,10 +32,10 @@ fn key(kind: Kind, text: &str) -> ObjectKey {
 
 /// Returns the file at `path` in the storage `files`. Its ID is its path.
 fn file(path: &str) -> AlertFile {
-    AlertFile {
-        location: StoragePath::new(&name("files"), &VirtualPath::parse(path.as_bytes()).unwrap()),
-        id: Some(path.to_owned()),
-    }
+    AlertFile::new(
+        StoragePath::new(&name("files"), &VirtualPath::parse(path.as_bytes()).unwrap()),
+        Some(path.to_owned()),
+    )
 }
 
 /// A view that a test changes without any check.

@@ -193,10 +193,10 @@ impl<'a> Round<'a> {
                 let mut finding = self.finding(Cause::Unread, &subject, time, "")?;
                 finding.archived_at = Some(deletion.target_location()?);
                 finding.symptom.delay = Some(Duration::ZERO);
-                finding.symptom.file = Some(AlertFile {
-                    location: deletion.location()?,
-                    id: event.tracking().map(|tracking| tracking.id.clone()),
-                });
+                finding.symptom.file = Some(AlertFile::new(
+                    deletion.location()?,
+                    event.tracking().map(|tracking| tracking.id.clone()),
+                ));
                 Some(finding)
             }
             _ => None,
@@ -334,10 +334,10 @@ impl<'a> Round<'a> {
         };
 
         finding.symptom.delay = Some(delay);
-        finding.symptom.file = failure.location.clone().map(|location| AlertFile {
-            location,
-            id: failure.file.clone(),
-        });
+        finding.symptom.file = failure
+            .location
+            .clone()
+            .map(|location| AlertFile::new(location, failure.file.clone()));
         Some(finding)
     }
 
@@ -370,10 +370,10 @@ impl<'a> Round<'a> {
     ) -> Option<Finding<'a>> {
         let mut finding = self.finding(cause, subject, placed.copy.since, "")?;
         finding.symptom.delay = Some(delay);
-        finding.symptom.file = Some(AlertFile {
-            location: placed.copy.location.clone(),
-            id: Some(placed.tracking.id.clone()),
-        });
+        finding.symptom.file = Some(AlertFile::new(
+            placed.copy.location.clone(),
+            Some(placed.tracking.id.clone()),
+        ));
         Some(finding)
     }
 }

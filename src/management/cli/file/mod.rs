@@ -7,10 +7,11 @@ mod stored;
 
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, Order, SearchEvents};
 use argosy_api::files::{
-    AccountFilter, Delivery, Direction, DueTime, GetFile, ListDeadlines, ListFiles, Period, TrackedFile,
-    TrackingFilter, TrackingState,
+    AccountFilter, Delivery, Direction, DueTime, GetFile, GetProof, ListDeadlines, ListFiles, Period, ProofFilter,
+    TrackedFile, TrackingFilter, TrackingState,
 };
 use argosy_events::{As2Subject, EventType};
+use argosy_model::ids::Name;
 use argosy_util::text::compact_size;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -127,6 +128,17 @@ pub enum FileCommand {
         /// The tracking ID, as shown by `argosy file list`
         #[arg(value_parser = parse::name)]
         id: String,
+    },
+    /// Write a signed proof of where a file was delivered, and when it was collected
+    ///
+    /// The page says how a partner verifies it with `ssh-keygen`.
+    Proof {
+        /// The tracking ID, as shown by `argosy file list`
+        #[arg(value_parser = parse::name)]
+        id: String,
+        /// Only the deliveries to this partner
+        #[arg(long, value_name = "NAME")]
+        partner: Option<Name>,
     },
     /// Write the latest AS2 receipt of a file to standard output
     ///
@@ -253,6 +265,11 @@ impl Run for FileCommand {
             }
             Self::Change(command) => command.run(context).await,
             Self::Stored(command) => command.run(context).await,
+            Self::Proof { id, partner } => {
+                let filter = ProofFilter { partner };
+                let proof = context.call(GetProof { id, filter }).await?;
+                context.print(proof.text.trim_end(), &proof.json)
+            }
             Self::Receipt { id, partner } => print_receipt(context, id, partner).await,
             Self::Resend(args) => args.run(context).await,
             Self::Archive(command) => command.run(context).await,

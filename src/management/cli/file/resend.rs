@@ -30,7 +30,7 @@ pub struct ResendArgs {
     direction: Option<Direction>,
     /// Only the files from or to this partner
     #[arg(long, value_name = "NAME")]
-    partner: Option<String>,
+    partner: Option<Name>,
     #[command(flatten)]
     period: PeriodArgs,
     /// Only to this destination, as shown by `argosy file show`
@@ -83,7 +83,7 @@ impl Run for ResendArgs {
 
         if self.direction.is_some() {
             let filter = TrackingFilter {
-                partner: self.partner,
+                partner: self.partner.as_ref().map(Name::to_string),
                 direction: self.direction,
                 transfer: self.transfer.as_ref().map(Name::to_string),
                 state: vec![TrackingState::Delivered, TrackingState::Collected],
@@ -102,12 +102,18 @@ impl Run for ResendArgs {
         let question = format!("Deliver {} again?", plural(ids.len() as u64, "file"));
         self.confirm.confirm_after(&preview, &question)?;
 
+        let recipient = if self.direction == Some(Direction::Outbound) {
+            self.partner
+        } else {
+            None
+        };
         let mut reply = Resends { files: Vec::new() };
         for ids in ids.chunks(MAX_RESENT_FILES) {
             let selection = ResendSelection {
                 ids: ids.to_vec(),
                 transfer: self.transfer.clone(),
                 destination: self.destination.clone(),
+                partner: recipient.clone(),
             };
             reply
                 .files

@@ -27,11 +27,11 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         }
         (Kind::Transfer, _) => {
             "source source.storage source.path source.include source.recursive destinations destinations.storage \
-             destinations.as2_partner destinations.path destinations.overwrite trigger trigger.cron steps after \
+             destinations.as2_partner destinations.partner_group destinations.path destinations.overwrite trigger trigger.cron steps after \
              archive archive.storage archive.path"
         }
         (Kind::Partner, _) => {
-            "company contacts contacts.name contacts.email contacts.purpose contacts.notify notes enabled \
+            "company identifiers partner_groups contacts contacts.name contacts.email contacts.purpose contacts.notify notes enabled \
              as2.local_name as2.partner_name as2.url as2.certificates as2.partner_certificates \
              receive.account receive.folder receive.require_signature receive.require_encryption \
              send.sign send.encrypt send.compression send.receipt send.receipt_url"

@@ -180,7 +180,7 @@ impl Resending {
         match transfer
             .destinations
             .iter()
-            .find(|to| to.label() == delivery.destination)
+            .find(|to| to.has_label(&delivery.destination))
         {
             Some(to) => self
                 .places
@@ -269,10 +269,37 @@ fn destination(places: &FilePlaces, delivery: &Delivery) -> String {
 
 /// Names the destinations of `deliveries`, each once.
 fn destinations<'a>(places: &FilePlaces, deliveries: impl Iterator<Item = &'a Delivery>) -> String {
-    html::text(BTreeSet::from_iter(
+    const MAX_NAMED: usize = 5;
+    let mut names = Vec::from_iter(BTreeSet::from_iter(
         deliveries.map(|delivery| destination(places, delivery)),
-    ))
+    ));
+    if names.len() > MAX_NAMED {
+        let others = names.split_off(MAX_NAMED - 1).len();
+        names.push(format!("and {others} more"));
+    }
+    html::text(names)
 }
+
+/// Counts the deliveries in each state, the most urgent first.
+fn count_states(file: &TrackedFile) -> BTreeMap<TrackingState, usize> {
+    let mut counts = BTreeMap::new();
+    for delivery in &file.deliveries {
+        *counts.entry(delivery.state).or_default() += 1;
+    }
+    counts
+}
+
+/// Returns the deliveries in the order of their time. Of many, those that are stuck come first.
+fn listed_deliveries(file: &TrackedFile) -> Vec<&Delivery> {
+    let mut deliveries = Vec::from_iter(&file.deliveries);
+    if deliveries.len() > MAX_UNFOLDED {
+        deliveries.sort_by_key(|delivery| (delivery.state, &delivery.destination));
+    }
+    deliveries
+}
+
+/// Number of partners, copies or downloads above which a file's page folds their list.
+const MAX_UNFOLDED: usize = 10;
 
 /// Says from where to where a file goes: `Acme → ERP`.
 fn route(places: &FilePlaces, file: &TrackedFile) -> String {
@@ -566,6 +593,7 @@ async fn resend(ctx: Context) -> Result {
             ids: ids.to_vec(),
             transfer: ctx.form.choice("transfer")?,
             destination: ctx.form.optional("destination"),
+            partner: None,
         };
         reply.files.extend(ctx.call(ResendFiles { selection }).await?.files);
     }

@@ -47,7 +47,9 @@ mod tenant_setup;
 
 // Signing in and search.
 pub mod docs;
+mod identifier;
 mod profile;
+mod proof;
 mod search;
 mod server_password;
 mod sign_in;
@@ -96,6 +98,8 @@ pub fn routes() -> Router {
         tenant_setup::routes(),
         // Signing in and search.
         profile::routes(),
+        identifier::routes(),
+        proof::routes(),
         server_password::routes(),
         docs::routes(),
         search::routes(),

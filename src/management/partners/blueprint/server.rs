@@ -110,6 +110,7 @@ pub(super) fn draft(answers: &Answers, allow_private_network: bool) -> Result<Dr
                 .parse()
                 .map_err(|_| malformed())?,
             bearer_token: None,
+            api: Box::default(),
             tls,
             remote: RemoteSettings {
                 root: String::new(),

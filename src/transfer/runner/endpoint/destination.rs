@@ -54,6 +54,14 @@ impl Handle {
         }
     }
 
+    /// Returns the handle of a mail with the file `path`. Sending it publishes it.
+    pub fn of_mail(storage: Name, path: VirtualPath) -> Self {
+        Self {
+            temporary: None,
+            ..Self::of_message(storage, path, String::new())
+        }
+    }
+
     /// Returns the handle as that of a marker.
     #[must_use]
     pub fn into_marker(self) -> Self {
@@ -140,6 +148,8 @@ pub struct Destination<'a> {
     pub modified: Option<UnixMillis>,
     /// Interrupts the writing of a temporary file when a partner is disabled.
     pub partners: Option<&'a super::PartnerCheck>,
+    /// Lets an API recognize another attempt at the same output.
+    pub idempotency_key: Option<String>,
 }
 
 fn vanished() -> Fault {
@@ -160,6 +170,7 @@ impl<'a> Destination<'a> {
             deletes_source: false,
             modified: None,
             partners: None,
+            idempotency_key: None,
         }
     }
 
@@ -512,6 +523,10 @@ impl<'a> Destination<'a> {
                 return Err(if may_exist { unknown(fault) } else { fault });
             }
         };
+
+        if let Some(key) = &self.idempotency_key {
+            writer.announce(key, content.size());
+        }
 
         let sha256 = match copy(reader, &mut *writer, self.throttle(content), progress).await {
             Ok(sha256) => sha256,

@@ -27,6 +27,7 @@ use argosy_events::tracking::Tracking;
 use argosy_model::catalog::archive::{ArchiveEntry, ArchiveReason, day_of};
 
 /// A destination with its templates compiled.
+#[derive(Clone)]
 pub(super) struct Route {
     /// Identifies the destination by where its files end up, so that its other settings and its position can be edited.
     pub key: String,
@@ -44,6 +45,15 @@ pub(super) struct Route {
 impl Route {
     pub(super) fn label(&self) -> String {
         self.spec.label()
+    }
+
+    /// Returns the route into `folder`, which keeps the key and the label of this one.
+    pub(super) fn with_folder(&self, folder: &StoragePath) -> Self {
+        let mut route = self.clone();
+        route.storage = folder.storage.clone();
+        route.spec.storage = Some(folder.storage.clone().into());
+        route.spec.path = folder.path.clone();
+        route
     }
 
     pub(super) fn has_file_markers(&self) -> bool {
@@ -297,6 +307,10 @@ impl Config {
         }))
     }
 
+    pub(super) fn regex(&self) -> Option<&Pattern> {
+        self.regex.as_ref()
+    }
+
     pub(super) fn namer(&self) -> Namer<'_> {
         let transfer = &self.spec;
         let regex = self.regex.as_ref();
@@ -428,12 +442,12 @@ fn routes(configured: &Transfer, spec: &Transfer, regex: Option<&Pattern>) -> Re
     let mut routes = Vec::new();
     for (destination, spec) in configured.destinations.iter().zip(&spec.destinations) {
         let name = destination.name.as_deref().unwrap_or_default();
-        let storage = destination.storage_name();
-        let mut parts = vec![
-            storage.as_str().as_bytes(),
-            destination.path.as_bytes(),
-            name.as_bytes(),
-        ];
+        let place = if destination.has_fixed_place() {
+            destination.storage_name().to_string()
+        } else {
+            destination.label()
+        };
+        let mut parts = vec![place.as_bytes(), destination.path.as_bytes(), name.as_bytes()];
 
         if configured
             .destinations

@@ -141,6 +141,9 @@ impl TransferRun {
             let targets = destinations
                 .filter(|destination| destination.takes(file.name()))
                 .map(|destination| {
+                    if !destination.has_fixed_place() {
+                        return destination.label();
+                    }
                     let target = config.target(destination, file, name, NameContext::at(now));
                     target.map_or_else(
                         |fault| fault.to_string(),

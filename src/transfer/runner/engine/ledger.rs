@@ -1,16 +1,19 @@
 //! The replicated records of a transfer, which are committed in groups.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use argosy_api::transfers::FileState;
 use argosy_delivery::{Hold, Record, Stage};
 use argosy_events::tracking::{DeliverySource, Tracking};
 use argosy_model::catalog::tables::delivered::DeliveredChange;
+use argosy_model::catalog::{StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
 use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_model::routing::Key;
 use async_trait::async_trait;
 use aws_lc_rs::digest;
 use serde::de::DeserializeOwned;
@@ -119,7 +122,7 @@ pub(super) struct FileDetails {
     /// The destinations that have the file under an earlier name, by their [keys](Resend::destination_key).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served: Vec<u64>,
-    /// A random value from which the IDs of the file's AS2 messages are derived.
+    /// A random value from which the IDs of the file's AS2 messages and mails are derived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message_seed: Option<String>,
     /// When the file got into its present [condition](FileRow::condition), if it has one.
@@ -137,6 +140,38 @@ pub(super) struct FileDetails {
     /// The routes that remember this file, by their hashes. To them it is no repeat.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remembered_by: Vec<u64>,
+    /// The partner that the file names or whose turn it is, and its outgoing folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<(Name, StoragePath)>,
+    /// The key that was found to name no partner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unknown_key: Option<UnknownKey>,
+    /// Set once the partners of a group that get the file have been chosen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<GroupProgress>,
+}
+
+/// A key that names no partner. The file is not read again until it does.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct UnknownKey {
+    pub key: Key,
+    /// The revision of the transfer that has read it.
+    pub revision: u64,
+}
+
+/// How far a file has come at a group, whose outputs are its copies for the partners.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct GroupProgress {
+    /// The key of the destination.
+    pub route: String,
+    /// The number of partners that were chosen.
+    pub count: u32,
+    /// Those that do not have the file, by short hashes of their IDs. Each commit has all of them.
+    pub pending: BTreeSet<u64>,
+    /// Those that have it, also from a group that the destination has named before.
+    pub served: BTreeSet<u64>,
+    /// The hash and the name of the partner whose folder is [`FileDetails::recipient`].
+    pub current: Option<(u64, Name)>,
 }
 
 /// The content for which a release is or was awaited.
@@ -172,9 +207,23 @@ pub(super) struct Resend {
     /// The file as it was in the source. Names and events use this path.
     pub source: DeliverySource,
     pub destinations: Vec<u64>,
+    /// The partner that has got the file by its key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipient: Option<Name>,
 }
 
 impl Resend {
+    /// Returns what is among the destinations if only some partners of the group `to` get the file.
+    pub(super) fn members_key(to: &TransferDestination) -> u64 {
+        Self::destination_key(&format!("{}/", to.label()))
+    }
+
+    /// Returns whether the file is sent again to `to`, or to one of its partners.
+    pub(super) fn includes(&self, to: &TransferDestination) -> bool {
+        let has = |key| self.destinations.contains(&key);
+        has(Self::destination_key(&to.label())) || to.partner_group.is_some() && has(Self::members_key(to))
+    }
+
     /// Returns the entry of `destinations` for a label, which may be too long for a record.
     pub(super) fn destination_key(label: &str) -> u64 {
         argosy_util::crypto::short_hash(label.as_bytes())
@@ -197,6 +246,9 @@ impl FileDetails {
             release: None,
             resent_by: None,
             remembered_by: Vec::new(),
+            recipient: None,
+            unknown_key: None,
+            group: None,
             arrived: file
                 .marker
                 .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),

@@ -128,6 +128,8 @@ pub struct TransferNode {
     pub watcher: Arc<SourceWatcher>,
     /// Sends AS2 messages.
     pub as2: Option<Arc<argosy_as2::As2>>,
+    /// Sends mail, and creates its links.
+    pub mailer: Option<argosy_node::NodeHandle>,
 }
 
 /// One transfer under one fencing token.

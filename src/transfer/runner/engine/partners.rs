@@ -9,10 +9,12 @@ use std::convert::Infallible;
 use argosy_delivery::Fault;
 use argosy_events::tracking::Tracking;
 use argosy_model::catalog::ObjectId;
+use argosy_model::catalog::tables::alerts::Cause;
 
 use super::TransferRun;
 use super::config::Config;
 use crate::select::SourceFile;
+use crate::wakeups::Topic;
 
 /// Returns the note of a scan about a file that `fault` holds.
 pub(super) fn waiting_reason(fault: &Fault) -> String {
@@ -40,10 +42,21 @@ impl TransferRun {
         self.partners.check_senders(&senders)
     }
 
-    /// Continues with the files that have waited, whenever their partner is enabled.
+    /// Continues with the files that have waited, whenever their partner is enabled or may have been given their key.
     pub(super) async fn resume_for_partners(&self, config: &Config) -> Infallible {
+        let has_key = config.routes.iter().any(|route| route.spec.partner_key.is_some());
+        let identifiers = self
+            .node
+            .wakeups
+            .subscribe(Vec::from_iter(has_key.then_some(Topic::Identifiers)));
+
         loop {
-            self.partners.wait_until_enabled().await;
+            tokio::select! {
+                () = self.partners.wait_until_enabled() => {}
+                () = identifiers.changed() => if !self.troubles.has(Cause::UnknownKey) {
+                    continue;
+                },
+            }
 
             self.queue.retry_now();
             if config.spec.trigger.is_continuous() && !config.spec.paused {

@@ -377,7 +377,7 @@ impl TransferRun {
             }
             trouble.files.push(TroubledFile {
                 cause,
-                file: AlertFile { location, id },
+                file: AlertFile::new(location, id),
                 since: file.since,
                 detail: Message::new(file.clause),
                 is_retried: false,

@@ -11,6 +11,7 @@ use argosy_events::tracking::{Delivery, FileCopy, LocationRole, Placement, Track
 use argosy_events::{Event, FileOrigin, TransferredFile};
 use argosy_model::catalog::{AfterDelivery, Kind, ObjectKey, OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use argosy_storage::identity::Found;
 use argosy_util::crypto::short_hash;
 use argosy_util::error::{Explain, Message};
@@ -201,14 +202,17 @@ impl TransferRun {
         let is_selected = |delivery: &&Delivery| {
             delivery.transfer == self.name
                 && destination.is_none_or(|wanted| wanted == delivery.destination)
-                && config.routes.iter().any(|route| route.label() == delivery.destination)
+                && config
+                    .routes
+                    .iter()
+                    .any(|route| route.spec.has_label(&delivery.destination))
         };
 
         for delivery in file.deliveries.iter().filter(is_selected) {
             for route in config
                 .routes
                 .iter()
-                .filter(|route| route.label() == delivery.destination)
+                .filter(|route| route.spec.has_label(&delivery.destination))
             {
                 let checked = self
                     .partners
@@ -257,8 +261,9 @@ impl TransferRun {
 
     /// Refuses to repeat a delivery of the file `id` if that would replace a later file.
     async fn check_target(&self, config: &Config, id: &str, delivery: &Delivery) -> Result<(), TransferError> {
-        let replaces =
-            |route: &Route| route.label() == delivery.destination && route.spec.overwrite == OverwriteRule::Replace;
+        let replaces = |route: &Route| {
+            route.spec.has_label(&delivery.destination) && route.spec.overwrite == OverwriteRule::Replace
+        };
         if let Some(target) = delivery.target.as_ref()
             && config.routes.iter().any(replaces)
             && let Some(later) = self
@@ -450,11 +455,8 @@ impl TransferRun {
                 copy: config.new_copy_address(self, &endpoint).map_err(failed)?,
                 resend: Some(Resend {
                     source: source.clone(),
-                    destinations: event
-                        .destinations
-                        .iter()
-                        .map(|label| Resend::destination_key(label))
-                        .collect(),
+                    destinations: resend_keys(config, &event.destinations),
+                    recipient: keyed_recipient(deliveries),
                 }),
                 ..FileDetails::new(
                     storage,
@@ -478,6 +480,23 @@ impl TransferRun {
             "ask its sender for it; `archive_period` says how long files are kept",
         ))
     }
+}
+
+/// Returns the [`Resend::destinations`] for `labels`.
+fn resend_keys(config: &Config, labels: &[String]) -> Vec<u64> {
+    let is_member = |to: &TransferDestination, label: &String| to.has_label(label) && to.label() != *label;
+    let destinations = config.routes.iter().map(|route| &route.spec);
+    let groups = destinations.filter(|to| labels.iter().any(|label| is_member(to, label)));
+
+    let keys = labels.iter().map(|label| Resend::destination_key(label));
+    keys.chain(groups.map(Resend::members_key)).collect()
+}
+
+/// Returns the partner to which one of `deliveries` went by the file's key.
+fn keyed_recipient(deliveries: &[&Delivery]) -> Option<Name> {
+    let mut done = deliveries.iter().filter(|delivery| delivery.delivered_at.is_some());
+    let keyed = done.find(|delivery| TransferDestination::is_key_label(&delivery.destination))?;
+    keyed.recipient.clone()
 }
 
 /// A file to send again.

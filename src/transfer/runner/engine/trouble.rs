@@ -41,6 +41,7 @@ impl FileRow {
         let cause = match state {
             FileState::Retrying if has_failed => failure,
             FileState::Retrying if record.has_met_outage && self.file.is_in_use => Cause::Incomplete,
+            FileState::Retrying if record.has_met_outage && self.file.unknown_key.is_some() => Cause::UnknownKey,
             FileState::Failed => failure,
             FileState::InDoubt => Cause::InDoubt,
             FileState::Held => Cause::Held,
@@ -93,6 +94,11 @@ impl Troubles {
         files.insert((since, key), index.last_change);
     }
 
+    /// Returns whether a record has `cause`.
+    pub(super) fn has(&self, cause: Cause) -> bool {
+        self.0.lock().by_cause.contains_key(&cause)
+    }
+
     fn contains(&self, key: FileKey) -> bool {
         self.0.lock().by_key.contains_key(&key)
     }
@@ -119,6 +125,7 @@ fn describe(row: &FileRow) -> Option<TroubledFile> {
         file: AlertFile {
             location: StoragePath::new(&row.file.storage, &row.file.path),
             id: row.file.tracking.as_ref().map(|tracking| tracking.id.clone()),
+            key: row.file.unknown_key.as_ref().map(|unknown| unknown.key.to_string()),
         },
         since: row.troubled_since(),
         detail: Message::new(row.record.error.clone().unwrap_or_default()),

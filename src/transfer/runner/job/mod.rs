@@ -246,6 +246,7 @@ impl TransferJob {
             journal,
             tracker: deps.tracker,
             as2: Some(deps.as2),
+            mailer: Some(node.clone()),
             watcher: Arc::default(),
         });
         Ok(Self { transfers, node })

@@ -27,7 +27,7 @@ pub(crate) fn is_partner_route(view: &View, transfer: &Transfer) -> bool {
 
     let is_partners = |to: &TransferDestination| match &to.storage {
         Some(storage) => view.partner_at(&StoragePath::new(storage, &to.path)).is_some(),
-        None => to.as2_partner.is_some(),
+        None => to.mail.is_none(),
     };
     transfer.partner.is_some() || view.partner_at(&source).is_some() || transfer.destinations.iter().any(is_partners)
 }

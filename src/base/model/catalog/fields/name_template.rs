@@ -203,6 +203,28 @@ impl NameTemplate {
         self.0.iter().any(|part| matches!(part, Part::Sequence(_)))
     }
 
+    /// Returns whether the result differs with the name of the file, and with nothing else.
+    pub fn depends_only_on_name(&self) -> bool {
+        let mut placeholders = self.0.iter().filter(|part| !matches!(part, Part::Text(_))).peekable();
+        placeholders.peek().is_some()
+            && placeholders.all(|part| matches!(part, Part::Name | Part::Stem | Part::Group(_)))
+    }
+
+    /// Returns the depth of the first folder that a group of the source's expression names, if there is one.
+    pub fn sorting_depth(&self) -> Option<usize> {
+        let slashes = |parts: &[Part]| -> usize {
+            let count = |part: &Part| match part {
+                Part::Text(text) => text.matches('/').count(),
+                _ => 0,
+            };
+            parts.iter().map(count).sum()
+        };
+
+        let first = self.0.iter().position(|part| matches!(part, Part::Group(_)))?;
+        let (before, after) = self.0.split_at(first);
+        (slashes(after) > 0).then(|| slashes(before))
+    }
+
     /// Returns whether the template has `{sender}`.
     pub fn uses_sender(&self) -> bool {
         self.0.iter().any(|part| matches!(part, Part::Sender))

@@ -152,6 +152,10 @@ pub enum Denial {
     As2ByOperator { partner: Name },
     #[error("only an owner can change the legal holds of partner `{partner}`, or shorten its `archive_period`")]
     HoldByOperator { partner: Name },
+    #[error(
+        "only an owner can change the `outgoing_folder` of partner `{partner}`, because it decides which steps and releases apply"
+    )]
+    OutgoingFolderByOperator { partner: Name },
     #[error("a session cannot change its own second factor this way")]
     #[hint("use your profile in the console, or `argosy login --enroll-totp`")]
     OwnSecondFactor,
@@ -498,6 +502,13 @@ pub enum Violation {
     #[error("another AS2 partner has the same `local_name` and `partner_name`")]
     #[hint("change one of them")]
     As2NamesTaken,
+    #[error("the partners `{partner}` and `{other}` both have the identifier `{identifier}`")]
+    #[hint("remove it from one of them; case and the leading zeros of a number make no difference")]
+    IdentifierTaken {
+        identifier: String,
+        partner: Name,
+        other: Name,
+    },
     #[error(
         "AS2 partner `{partner}` cannot use certificate `{certificate}`, because it needs an RSA key and must not \
          be renewed automatically"

@@ -91,7 +91,9 @@ impl Denial {
                 Object(Kind::Administrator, administrator),
             ],
             Self::Restricted { key, target } => vec![object(key), object(target)],
-            Self::As2ByOperator { partner } | Self::HoldByOperator { partner } => vec![Object(Kind::Partner, partner)],
+            Self::As2ByOperator { partner }
+            | Self::HoldByOperator { partner }
+            | Self::OutgoingFolderByOperator { partner } => vec![Object(Kind::Partner, partner)],
             Self::AdministratorBan { ban } => vec![Object(Kind::Ban, ban)],
             Self::EphemeralOfOthers { account }
             | Self::NotSelfService { account }
@@ -213,6 +215,11 @@ impl Violation {
             Self::OwnersOverlap { partner, folder, other } => {
                 vec![as_partner(partner), Folder(folder), as_partner(other)]
             }
+            Self::IdentifierTaken {
+                identifier: _,
+                partner,
+                other,
+            } => vec![as_partner(partner), as_partner(other)],
             Self::FilesCross { sender, recipient, key } => vec![as_partner(sender), as_partner(recipient), object(key)],
             Self::AccountOfOtherPartner {
                 account,

@@ -13,6 +13,7 @@ use crate::catalog::{
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
+use crate::routing::MAX_IDENTIFIER_CHARS;
 use crate::units::{ByteSize, TimeSpan};
 
 /// A company with which files are exchanged. The accounts, servers, keys and transfers that exist for it belong to it.
@@ -24,6 +25,16 @@ pub struct Partner {
     /// The name of the company, such as Acme Corp.
     #[schemars(length(max = 200))]
     pub company: String,
+    /// Its customer numbers and EDI addresses, such as 10042 or ZZ:ACME. A transfer can deliver a file to the partner that it names.
+    #[schemars(length(max = 1000), inner(length(min = 1, max = MAX_IDENTIFIER_CHARS)), extend("x-since" = 2))]
+    pub identifiers: Vec<String>,
+    /// The groups of partners that it is in, such as dealers. A transfer can deliver a file to every partner of a group.
+    #[schemars(length(max = 100), extend("x-since" = 2, "uniqueItems" = true))]
+    pub partner_groups: Vec<Name>,
+    /// The folder, within its own, that gets the files which name it or its group. Needed only if it has several routes from us.
+    /// Changing it needs the same role as changing a transfer.
+    #[schemars(extend("x-since" = 2, "x-flag" = false))]
+    pub outgoing_folder: Option<StorageFolder>,
     /// The people at the partner.
     #[schemars(length(max = 20))]
     pub contacts: Vec<Contact>,
@@ -161,6 +172,25 @@ Examples:
                 return Err(FieldError::new(
                     format!("legal_holds[{index}].until"),
                     "must be after `since`",
+                ));
+            }
+        }
+
+        for (index, identifier) in self.identifiers.iter().enumerate() {
+            if identifier.trim().is_empty()
+                || identifier.contains(|it: char| it.is_control() || matches!(it, ',' | ';'))
+            {
+                let reason = "must be one identifier, without a comma or a semicolon";
+                return Err(FieldError::new(format!("identifiers[{index}]"), reason));
+            }
+        }
+
+        if let Some(outgoing) = self.outgoing_folder.as_ref().map(StorageFolder::location) {
+            check_not_reserved("outgoing_folder.path", &outgoing.path)?;
+            if !self.locations().any(|folder| outgoing.is_within(&folder)) {
+                return Err(FieldError::new(
+                    "outgoing_folder",
+                    "must be within one of the partner's `folders`",
                 ));
             }
         }

@@ -37,6 +37,8 @@ pub enum Cause {
     InDoubt,
     /// Attempts to deliver a file have failed.
     Failed,
+    /// A file has a key that is the identifier of no partner.
+    UnknownKey,
     /// Every destination has a file, but it could not be removed from its source.
     NotRemoved,
     /// Expected files are overdue.
@@ -101,6 +103,7 @@ impl Cause {
             Self::Blocked => "Blocked transfers",
             Self::InDoubt => "Files that may not have arrived",
             Self::Failed => "Files that could not be delivered",
+            Self::UnknownKey => "Files for an unknown partner",
             Self::NotRemoved => "Files that could not be removed from their source",
             Self::Late => "Late files",
             Self::Misconfigured => "Partners that cannot exchange files",
@@ -157,6 +160,20 @@ pub struct AlertFile {
     pub location: StoragePath,
     /// Its tracking ID, if it has one.
     pub id: Option<String>,
+    /// With the cause `unknown-key`, that key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+}
+
+impl AlertFile {
+    /// Describes a file without a key.
+    pub fn new(location: StoragePath, id: Option<String>) -> Self {
+        Self {
+            location,
+            id,
+            key: None,
+        }
+    }
 }
 
 /// One cause at one object, for one partner.

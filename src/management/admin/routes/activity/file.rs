@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::files::{
-    DueTimes, FileCounts, GetFile, GetFileCounts, ListDeadlines, ListFiles, Period, Resend, ResendFiles,
+    Delivery, DueTimes, FileCounts, GetFile, GetFileCounts, ListDeadlines, ListFiles, Period, Resend, ResendFiles,
     ResendSelection, Resends, TrackedFile, TrackedFiles,
 };
 use argosy_api::transfers::{TransferCommand, TransferReply};
@@ -12,7 +12,7 @@ use argosy_audit::tracking::{FileCursor, FileSearch, Viewer};
 use argosy_events::filter::Filter;
 use argosy_events::partners::PartnerFilter;
 use argosy_events::{Allowance, Event, FileOrigin};
-use argosy_model::catalog::{Kind, OverwriteRule, StoragePath};
+use argosy_model::catalog::{Kind, OverwriteRule, StoragePath, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
@@ -180,7 +180,7 @@ fn list_replacements(call: &Call, file: &TrackedFile, selection: &ResendSelectio
                 .spec
                 .destinations
                 .iter()
-                .any(|to| to.overwrite == OverwriteRule::Replace && to.label() == delivery.destination)
+                .any(|to| to.overwrite == OverwriteRule::Replace && to.has_label(&delivery.destination))
         {
             replacements.push(Replacement {
                 id: file.id.clone(),
@@ -233,7 +233,7 @@ async fn resend_one(call: &Call, selection: &ResendSelection, replacements: &[Re
         for transfer in resending_transfers(&file, selection)? {
             let command = TransferCommand::Resend {
                 id: id.clone(),
-                destination: selection.destination.clone(),
+                destination: resent_destination(&call.view(), &file, transfer, selection)?,
                 actor: Some(call.caller.to_string()),
             };
             options::find(&call.view().transfers, transfer)?;
@@ -256,6 +256,48 @@ async fn resend_one(call: &Call, selection: &ResendSelection, replacements: &[Re
         hint: result.as_ref().err().and_then(|problem| problem.hint.clone()),
         error: result.err().map(|problem| problem.detail.clone()),
         ..reply
+    }
+}
+
+/// Returns whether `delivery` goes to `partner`, or is a step on the way there.
+pub(super) fn is_for(view: &View, delivery: &Delivery, partner: &Name) -> bool {
+    let at_target = delivery.target.as_ref().and_then(|target| view.partner_at(target));
+    let of_transfer = view.partner_of(Kind::Transfer, delivery.transfer.as_str());
+    let transfer = view.transfers.get(&delivery.transfer);
+    let mut destinations = transfer.iter().flat_map(|transfer| &transfer.spec.destinations);
+    let destination = destinations.find(|to| to.has_label(&delivery.destination));
+
+    let recipient = delivery
+        .recipient
+        .as_ref()
+        .or_else(|| destination?.as2_partner.as_deref())
+        .or_else(|| Some(&at_target.or(of_transfer)?.name));
+    recipient == Some(partner)
+}
+
+/// Returns the only destination of `transfer` that is to get `file` again, or `None` if all are.
+fn resent_destination(
+    view: &View,
+    file: &TrackedFile,
+    transfer: &Name,
+    selection: &ResendSelection,
+) -> Result<Option<String>, Problem> {
+    let (None, Some(partner)) = (&selection.destination, &selection.partner) else {
+        return Ok(selection.destination.clone());
+    };
+    let deliveries = file.deliveries.iter().filter(|delivery| delivery.transfer == *transfer);
+    let (own, others): (Vec<_>, Vec<_>) = deliveries.partition(|delivery| is_for(view, delivery, partner));
+    let mut own = BTreeSet::from_iter(own.into_iter().map(|delivery| &delivery.destination));
+    let others = BTreeSet::from_iter(others.into_iter().map(|delivery| &delivery.destination));
+
+    match (own.len(), others.len()) {
+        (1, _) => Ok(own.pop_first().cloned()),
+        // A transfer with one destination of no partner is a step on the way.
+        (_, 0) | (0, 1) => Ok(None),
+        _ => {
+            let detail = format!("transfer `{transfer}` would send it to others than partner `{partner}`");
+            Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("name the destination"))
+        }
     }
 }
 

@@ -223,6 +223,7 @@ impl<'a> Explainer<'a> {
         let file = AlertFile {
             location: named.map_or(place.location, |named| &named.location).clone(),
             id: Some(place.file.id.clone()),
+            key: named.and_then(|named| named.key.clone()),
         };
         let mut explanation = self.reader.explain(id, alert, Files::One(&file));
 
@@ -300,7 +301,7 @@ impl<'a> Explainer<'a> {
     fn pending<'b>(&'b self, file: &'b TrackedFile, delivery: &'b Delivery) -> Option<Pending<'b>> {
         let transfer = self.view.transfers.get(&delivery.transfer)?;
         let destinations = transfer.spec.destinations.iter();
-        let destinations = destinations.filter(|to| to.label() == delivery.destination);
+        let destinations = destinations.filter(|to| to.has_label(&delivery.destination));
 
         Some(Pending {
             file,
@@ -368,7 +369,9 @@ impl<'a> Explainer<'a> {
 
         let mut destinations = pending.destinations.iter();
         let of_destination = destinations.find_map(|to| self.view.destination_pause(to, self.now));
-        if let Some(pause) = self.view.pause_of(pending.transfer, self.now).or(of_destination) {
+        let of_recipient = || self.view.partner_pause(pending.delivery.recipient.as_ref()?, self.now);
+        let pause = self.view.pause_of(pending.transfer, self.now).or(of_destination);
+        if let Some(pause) = pause.or_else(of_recipient) {
             let summary = format!("The file waits because {} is paused", pause.by);
             let next = match pause.until {
                 Some(_) => "The pause ends",
@@ -398,14 +401,19 @@ impl<'a> Explainer<'a> {
 
         let sender = pending.file.sender.as_deref();
         let sender = sender.and_then(|account| view.partner_of(Kind::Account, account));
-        let sender = sender
-            .filter(|partner| !partner.spec.enabled)
-            .map(|partner| &partner.name);
+        let recipient = pending
+            .delivery
+            .recipient
+            .as_ref()
+            .and_then(|name| view.partners.get(name));
+        let sender = sender.filter(|partner| !partner.spec.enabled);
+        let recipient = recipient.filter(|partner| !partner.spec.enabled);
 
         view.partner_pausing(&pending.transfer.spec)
             .or_else(|| pending.destinations.iter().find_map(|to| view.disabled_partner_at(to)))
             .or_else(|| view.disabled_partner_in(&pending.delivery.source.location))
-            .or(sender)
+            .or(sender.map(|partner| &partner.name))
+            .or(recipient.map(|partner| &partner.name))
     }
 
     /// Explains a delivery that waits to be released, even if its alert has not begun yet.
@@ -427,7 +435,12 @@ impl<'a> Explainer<'a> {
         let transfer = pending.transfer;
 
         // Such a file would not move after an outage either.
-        let untaken = [Cause::Incomplete, Cause::Unmatched, Cause::TemporaryName];
+        let untaken = [
+            Cause::UnknownKey,
+            Cause::Incomplete,
+            Cause::Unmatched,
+            Cause::TemporaryName,
+        ];
         if let Some(explanation) = self.by_alert(&place, &untaken, &[]) {
             return Some(explanation);
         }

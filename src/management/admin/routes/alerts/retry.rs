@@ -330,6 +330,7 @@ impl Retrier {
                 ids: chunk.to_vec(),
                 transfer: Some(transfer.clone()),
                 destination: None,
+                partner: None,
             };
 
             for resent in file::resend_selection(&self.call, selection).boxed().await.files {

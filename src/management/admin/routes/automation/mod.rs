@@ -2,6 +2,7 @@
 
 pub(super) mod event_handler;
 pub(super) mod job;
+mod partner_key;
 mod pause;
 mod schedule;
 pub(super) mod transfer;
@@ -12,6 +13,7 @@ pub(super) fn routes() -> Vec<Route> {
     let subjects = [
         event_handler::routes,
         job::routes,
+        partner_key::routes,
         pause::routes,
         schedule::routes,
         transfer::routes,

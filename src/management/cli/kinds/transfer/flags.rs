@@ -1,6 +1,6 @@
 //! The flags of `argosy transfer create` and `set` that name folders, and how `set` changes a transfer.
 
-use argosy_model::catalog::{ANY, Transfer, TransferDestination, TransferTrigger};
+use argosy_model::catalog::{ANY, MailDestination, PartnerKey, Transfer, TransferDestination, TransferTrigger};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -29,8 +29,10 @@ pub struct TransferArgs<const REQUIRED: bool> {
     /// The folder to take files from
     #[arg(long = "from", value_name = "STORAGE:PATH", value_parser = parse_folder, required = REQUIRED)]
     source: Option<Value>,
-    /// A folder to deliver to, or `as2:PARTNER`; can be repeated. The options below apply to every destination, and one that stays keeps
-    /// its other options; use `argosy apply` for different options or filters, and for steps
+    /// A folder to deliver to, `as2:PARTNER`, `partner-group:GROUP`, `mailto:ADDRESS,ADDRESS`, or the partner that each file
+    /// names, as in `partner-by:name={GROUP}` or `partner-by:edi,xml=Buyer/ID,json=buyer.id`; can be repeated. The options
+    /// below apply to every destination, and one that stays keeps its other options; use `argosy apply` for different options
+    /// or filters, and for steps
     #[arg(long = "to", value_name = "STORAGE:PATH", value_parser = parse_destination, required_unless_present_any = REQUIRED.then_some("spec.mode"))]
     destinations: Vec<Value>,
     /// The name of a delivered file, such as `{stem}-{date:%Y%m%d}{ext}`; `{name}`, `{date-1d}`, `{mtime}`,
@@ -153,21 +155,20 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
             let is_replacement = current.len() == 1 && folders.len() == 1;
             let keep_options = |folder: &Value| {
                 let stays = |old: &&Value| {
-                    [
-                        field!(TransferDestination, storage),
-                        field!(TransferDestination, as2_partner),
-                        field!(TransferDestination, path),
-                    ]
-                    .iter()
-                    .all(|field| old[field] == folder[field])
+                    let has_same_recipients = old[field!(TransferDestination, mail)][field!(MailDestination, to)]
+                        == folder[field!(TransferDestination, mail)][field!(MailDestination, to)];
+                    let mut fields = PLACE_FIELDS.iter().chain([&field!(TransferDestination, path)]);
+                    has_same_recipients && fields.all(|field| old[field] == folder[field])
                 };
                 let old = current.iter().find(|old| is_replacement || stays(old));
                 // Without `any`, a new destination would count as an edit that drops the filter of a removed one.
                 let new = || json!({ (field!(TransferDestination, include)): ANY });
                 let mut old = old.cloned().unwrap_or_else(new);
                 if let Value::Object(old) = &mut old {
-                    old.remove(field!(TransferDestination, storage));
-                    old.remove(field!(TransferDestination, as2_partner));
+                    old.retain(|field, _| !PLACE_FIELDS.contains(&field.as_str()));
+                    if folder[field!(TransferDestination, mail)].is_null() {
+                        old.remove(field!(TransferDestination, mail));
+                    }
                 }
                 with(old, folder)
             };
@@ -209,7 +210,26 @@ fn parse_folder(text: &str) -> Result<Value, ValueError> {
     Ok(json!({ "storage": parse::name(storage)?, "path": parse::virtual_path(path)? }))
 }
 
+/// The fields that say where a destination is, besides its folder and the recipients of mail.
+const PLACE_FIELDS: [&str; 4] = [
+    field!(TransferDestination, storage),
+    field!(TransferDestination, as2_partner),
+    field!(TransferDestination, partner_key),
+    field!(TransferDestination, partner_group),
+];
+
 fn parse_destination(text: &str) -> Result<Value, ValueError> {
+    let after = |prefix| text.strip_prefix(prefix).filter(|rest| !rest.starts_with('/'));
+    if let Some(group) = after(TransferDestination::GROUP_PREFIX) {
+        return Ok(json!({ "partner_group": parse::name(group)?, "path": "/" }));
+    } else if let Some(addresses) = after(MailDestination::PREFIX) {
+        let to = Vec::from_iter(addresses.split(',').map(str::trim));
+        return Ok(json!({ "mail": { "to": to }, "path": "/" }));
+    } else if let Some(key) = after(PartnerKey::PREFIX) {
+        let expected = ValueError::Expected("partner-by: with name=TEMPLATE, or any of edi, xml=PATH and json=PATH");
+        return Ok(json!({ "partner_key": PartnerKey::parse(key).ok_or(expected)?, "path": "/" }));
+    }
+
     // The name of a partner has no slash, so a storage can be named `as2`.
     match text.strip_prefix("as2:").filter(|partner| !partner.starts_with('/')) {
         Some(partner) if partner.contains('/') => Err(ValueError::Expected("the form as2:PARTNER, without a folder")),

@@ -41,6 +41,11 @@ pub fn rows(mut row: Value) -> Vec<Value> {
         if let Some(partner) = folder[field!(TransferDestination, as2_partner)].as_str() {
             return format!("as2:{partner}");
         }
+        if let Ok(to) = serde_json::from_value::<TransferDestination>(folder.clone())
+            && !to.has_fixed_place()
+        {
+            return to.label();
+        }
         format!(
             "{}:{}",
             format_scalar(&folder[field!(TransferDestination, storage)]),

@@ -79,9 +79,7 @@ async fn retry(ctx: &Context) -> Result<String> {
     let selection = selected_alerts(ctx);
     let results = ctx.call(RetryAlerts { selection }).await?.alerts;
 
-    // The alert has buttons for what the hint of an error says.
-    let errors = results.iter().filter_map(|result| result.error.as_deref());
-    let errors = Vec::from_iter(errors.map(|error| error.split_once("; ").map_or(error, |(cause, _)| cause)));
+    let errors = Vec::from_iter(results.iter().filter_map(|result| result.error.as_ref()));
     Ok(match errors.first() {
         None => "Trying again".to_owned(),
         Some(error) if results.len() == 1 => sentence(error),

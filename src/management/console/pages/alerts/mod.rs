@@ -45,6 +45,7 @@ struct Link {
 /// One of the files of an alert, with its own remedies.
 struct FileRow {
     location: String,
+    key: Option<String>,
     href: Option<String>,
     buttons: Vec<Button>,
 }
@@ -57,6 +58,7 @@ impl Panel {
 
         let files = listed.iter().map(|file| FileRow {
             location: file.location.to_string(),
+            key: file.key.clone(),
             href: file_page(ctx, file),
             buttons: remedies::of_listed_file(ctx, &alert.explanation, file),
         });

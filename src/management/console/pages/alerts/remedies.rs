@@ -97,10 +97,7 @@ pub fn of_tracked_file(ctx: &Context, explanation: &Explanation, file: &TrackedF
 
         match locate(file, remedy) {
             Some(location) => {
-                let copy = AlertFile {
-                    location: location.clone(),
-                    id: Some(file.id.clone()),
-                };
+                let copy = AlertFile::new(location.clone(), Some(file.id.clone()));
                 on_file(ctx, explanation, remedy, &copy)
             }
             // The transfer has moved it to its error folder, and has no record of it.
@@ -194,6 +191,7 @@ fn needs_file(explanation: &Explanation, remedy: &Remedy) -> bool {
         | RemedyAction::Rename
         | RemedyAction::Delete
         | RemedyAction::Release
+        | RemedyAction::Assign
         | RemedyAction::Restore => true,
         RemedyAction::Retry => explanation.cause == Some(Cause::InDoubt),
         _ => false,
@@ -299,6 +297,11 @@ fn on_file(ctx: &Context, explanation: &Explanation, remedy: &Remedy, file: &Ale
     };
 
     let button = match remedy.action {
+        RemedyAction::Assign if ctx.can_write(Kind::Partner) => {
+            let key = file.key.as_deref().unwrap_or_default();
+            let query = [("key", key), ("back", ctx.here())];
+            Button::link(label, url(crate::pages::identifier::PATH, &query))
+        }
         RemedyAction::Rename => open("rename"),
         RemedyAction::Delete => open("delete"),
         RemedyAction::Restore => Button::form(ctx, label, "/console/archive/unread".to_owned())

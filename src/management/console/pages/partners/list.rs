@@ -62,7 +62,7 @@ impl Listing {
     fn new(ctx: &Context, mut partners: Vec<PartnerSummary>) -> Result<Self> {
         let text = ctx.query.get("q").trim().to_lowercase();
         partners.retain(|partner| {
-            format!("{} {}", partner.name, partner.company)
+            format!("{} {} {}", partner.name, partner.company, partner.identifiers.join(" "))
                 .to_lowercase()
                 .contains(&text)
         });

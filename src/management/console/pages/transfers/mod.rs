@@ -1,5 +1,6 @@
 //! The pages that show and control transfers.
 
+mod partners;
 mod route;
 mod steps;
 mod wizard;
@@ -29,6 +30,7 @@ pub fn routes() -> Router {
     Router::new()
         .route("/console/transfers", get(list))
         .route("/console/transfers/new", get(wizard::show).post(wizard::submit))
+        .route("/console/transfer-sample", post(partners::test_sample))
         .route("/console/transfers/{name}/edit", get(wizard::show).post(wizard::submit))
         .route("/console/transfers/{name}/steps", get(steps::show).post(steps::submit))
         .route("/console/transfers/{name}", get(show))

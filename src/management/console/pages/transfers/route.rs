@@ -93,6 +93,9 @@ fn source_location(transfer: &Transfer) -> String {
 }
 
 fn destination_location(to: &TransferDestination) -> String {
+    if !to.has_fixed_place() {
+        return to.label();
+    }
     format!("{}:{}", to.storage_name(), to.path)
 }
 

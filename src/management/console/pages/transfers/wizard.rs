@@ -4,6 +4,7 @@ use argosy_api::field;
 use argosy_api::kinds::storage;
 use argosy_model::catalog::{Storage, Transfer, TransferSource, TransferTrigger};
 
+use super::partners;
 use crate::html::ValueExt;
 use crate::navigation::form_url;
 use crate::prelude::*;
@@ -39,7 +40,7 @@ fn route_inputs(direction: &str) -> [[&'static str; 2]; 2] {
     let server = ["server", "server_folder"];
     match direction {
         "pull" => [server, own],
-        "local" => [own, ["target_storage", "target_folder"]],
+        "local" | partners::DIRECTION => [own, ["target_storage", "target_folder"]],
         _ => [own, server],
     }
 }
@@ -59,11 +60,13 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
             .map(|storage| storage.spec.is_remote())
     };
 
-    let direction = match [is_remote(places[0])?, is_remote(places[1])?] {
-        [false, true] => "push",
-        [true, false] => "pull",
-        [false, false] => "local",
-        [true, true] => return None,
+    let partners = partners::values(spec, destination);
+    let direction = match (is_remote(places[0])?, is_remote(places[1])) {
+        (false, Some(true)) => "push",
+        (true, Some(false)) => "pull",
+        (false, Some(false)) => "local",
+        (false, None) if partners.is_some() => partners::DIRECTION,
+        _ => return None,
     };
 
     let when = if trigger.flag(field!(TransferTrigger, manual)) {
@@ -84,6 +87,8 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
         ("when", when.to_owned()),
         ("include", include),
     ];
+
+    values.extend(partners.unwrap_or_default());
 
     let others = [
         ("partner", "partner"),
@@ -143,7 +148,7 @@ pub async fn show(ctx: Context, name: Option<Path<String>>) -> Result {
             None => return Ok(ctx.redirect(&form_url(Kind::Transfer, transfer.name.as_str()), "")),
         },
         None => Fields::parse(&format!(
-            "direction=push&cron=0 6 * * *&partner={}",
+            "direction=push&cron=0 6 * * *&key_edi=true&partner={}",
             encode(ctx.query.get("partner"))
         )),
     };
@@ -169,6 +174,10 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
         ("target_folder", form.is("direction", "local")),
         ("archive", form.is("after", "archive") && form.has("archive_storage")),
         ("cron", form.is("when", "schedule")),
+        (
+            "partner_group",
+            form.is("direction", partners::DIRECTION) && form.is("chosen_by", "group"),
+        ),
     ];
     if let Some((input, _)) = required
         .iter()
@@ -233,6 +242,10 @@ fn locate(form: &Fields, error: &Error) -> Option<String> {
     let input = match error.field().split('.').collect::<Vec<_>>()[..] {
         ["name"] => "name".to_owned(),
         ["spec", "source", "include", ..] => "include".to_owned(),
+        ["spec", "source", "regex"] => "regex".to_owned(),
+        ["spec", .., "partner_group"] => "partner_group".to_owned(),
+        ["spec", .., "partner_key", "name"] if !form.is("chosen_by", "name") => "key_xml".to_owned(),
+        ["spec", .., "partner_key", field] => format!("key_{field}"),
         ["spec", "trigger", "cron"] => "cron".to_owned(),
         ["spec", name @ ("archive" | "partner" | "rename" | "time_zone"), ..] => name.to_owned(),
         ["spec", name @ ("host" | "port" | "username" | "password")] if is_partner => name.to_owned(),
@@ -242,7 +255,7 @@ fn locate(form: &Fields, error: &Error) -> Option<String> {
 }
 
 fn is_new_server(form: &Fields) -> bool {
-    !form.is("direction", "local") && [NEW_SFTP, NEW_FTPS].contains(&form.get("server"))
+    ["push", "pull"].contains(&form.get("direction")) && [NEW_SFTP, NEW_FTPS].contains(&form.get("server"))
 }
 
 fn folder_path(text: &str) -> String {
@@ -317,6 +330,7 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
         set("paused", true.into());
     }
 
+    partners::apply(&mut spec, form);
     spec
 }
 

@@ -43,6 +43,15 @@ fn fault(partner: &Name, error: SendError) -> Fault {
 }
 
 impl Attempt<'_> {
+    /// Returns the ID of the AS2 message or the mail with the file of this number. Nobody can guess it.
+    pub(super) fn message_id(&self, route: &Route, number: usize) -> Result<String, Fault> {
+        let new_seed = hex::encode(random::<16>().map_err(|error| Fault::new(FaultKind::Outage, error.to_string()))?);
+        let seed = self.record.message_seed(new_seed);
+        Ok(hex::encode(
+            &sha256(format!("{seed}/{}/{number}", route.key).as_bytes())[..16],
+        ))
+    }
+
     /// Returns the handle of the message for the file with this number. It is the same for as long as the record exists.
     pub(super) fn reserve_message(
         &self,
@@ -51,9 +60,7 @@ impl Attempt<'_> {
         target: VirtualPath,
         previous: Option<&Handle>,
     ) -> Result<Handle, Fault> {
-        let new_seed = hex::encode(random::<16>().map_err(|error| Fault::new(FaultKind::Outage, error.to_string()))?);
-        let seed = self.record.message_seed(new_seed);
-        let id = hex::encode(&sha256(format!("{seed}/{}/{number}", route.key).as_bytes())[..16]);
+        let id = self.message_id(route, number)?;
         let path = previous.map_or(target, |previous| previous.path.clone());
         Ok(Handle::of_message(route.storage.clone(), path, id))
     }

@@ -32,10 +32,10 @@ const MAX_HANDLE_PATH_BYTES: usize = 20 * 1024;
 
 /// A file to deliver.
 #[derive(Clone)]
-struct OutputFile {
+pub(super) struct OutputFile {
     /// Its path relative to the folder of the source file.
-    name: Vec<u8>,
-    content: copy::Content,
+    pub name: Vec<u8>,
+    pub content: copy::Content,
 }
 
 /// What an attempt holds for its outputs. It serves one destination after the other.
@@ -99,8 +99,14 @@ fn checksum_line(file: &Published, depth: usize) -> Result<Vec<u8>, Fault> {
 impl Attempt<'_> {
     /// Returns the destinations that are to get the file.
     pub(super) fn routes(&self) -> impl Iterator<Item = &Route> {
-        self.config.routes.iter().filter(|route| match self.resend() {
-            Some(resend) => resend.destinations.contains(&Resend::destination_key(&route.label())),
+        let routes = self.config.routes.iter();
+        let routes = routes.map(|route| {
+            self.recipient_at(&route.key)
+                .map_or(route, |recipient| &recipient.route)
+        });
+
+        routes.filter(|route| match self.resend() {
+            Some(resend) => resend.includes(&route.spec),
             None if !self.served.is_empty() && self.served.contains(&Resend::destination_key(&route.label())) => false,
             None if self.has_only_markers() => route.has_batch_marker(),
             None => route.spec.takes(self.file.name()),
@@ -115,10 +121,17 @@ impl Attempt<'_> {
     }
 
     fn describe_output(&self, key: &str, handle: &Handle) -> TransferredFile {
-        let mut file = self.describe(Some((&handle.storage, &handle.path)));
+        let target = (&handle.storage, &handle.path);
+        let route = self.route(key).ok();
+        let mut file = route.map_or_else(
+            || self.describe(Some(target)),
+            |route| self.describe_delivery(route, target),
+        );
+
+        // Each output of a group is all that its partner gets.
+        let is_group = route.is_some_and(|route| route.spec.partner_group.is_some());
         let progress = self.record.progress(key);
-        file.partial = progress.is_some_and(|progress| progress.done + 1 < progress.outputs.count);
-        file.destination = self.route(key).ok().map(Route::label);
+        file.partial = !is_group && progress.is_some_and(|progress| progress.done + 1 < progress.outputs.count);
         file.marker = handle.is_marker;
         match handle.sha256.clone() {
             Some(sha256) => TransferredFile {
@@ -140,13 +153,15 @@ impl Attempt<'_> {
     }
 
     fn route(&self, key: &str) -> Result<&Route, Fault> {
-        let route = self.config.routes.iter().find(|route| route.key == key);
+        let route = self.recipient_at(key).map(|recipient| &recipient.route);
+        let route = route.or_else(|| self.config.routes.iter().find(|route| route.key == key));
         route.ok_or_else(|| failed("the destination does not exist"))
     }
 
     fn destination(&self, key: &str, is_marker: bool) -> Result<Destination<'_>, Fault> {
         let route = self.route(key)?;
-        let endpoint = self.config.endpoints.get(&route.storage);
+        let endpoint = self.recipient_at(key).map(|recipient| &recipient.endpoint);
+        let endpoint = endpoint.or_else(|| self.config.endpoints.get(&route.storage));
         let endpoint = endpoint.ok_or_else(|| failed("the storage of the destination does not exist"))?;
         if is_marker {
             return Ok(Destination::new(&self.run.endpoints, endpoint, &route.marker_spec));
@@ -177,6 +192,11 @@ impl Attempt<'_> {
             return self.watch(dependency, &route.storage, checked);
         }
 
+        // Without a folder to look at, only a delivery can show that the outage has ended.
+        if !route.spec.has_fixed_place() {
+            return Ok(());
+        }
+
         let endpoint = self.destination(&route.key, false)?.endpoint;
         let checked = check_storage(endpoint).boxed().await;
         self.watch(dependency.clone(), &route.storage, checked)?;
@@ -205,6 +225,10 @@ impl Attempt<'_> {
     }
 
     fn output(&self, route: &Route, index: u32) -> Result<Output, Fault> {
+        if route.spec.partner_group.is_some() {
+            return Ok(Output::File(0));
+        }
+
         let files = self.outputs.current.lock().len();
         self.layout(route, files)
             .nth(index as usize)
@@ -212,7 +236,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the name and the content of a file that [`outputs`](Destinations::outputs) has found.
-    fn output_file(&self, number: usize) -> Result<OutputFile, Fault> {
+    pub(super) fn output_file(&self, number: usize) -> Result<OutputFile, Fault> {
         let file = self.outputs.current.lock().get(number).cloned();
         file.ok_or_else(|| failed("the output does not exist"))
     }
@@ -350,7 +374,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the path of the file with this number and name at `route`.
-    fn file_target(&self, route: &Route, number: usize, name: &[u8]) -> Result<VirtualPath, Fault> {
+    pub(super) fn file_target(&self, route: &Route, number: usize, name: &[u8]) -> Result<VirtualPath, Fault> {
         let mut context = NameContext::at(self.run.node.clock.now());
         context.sequence = self
             .record
@@ -439,7 +463,7 @@ impl Attempt<'_> {
         }))
     }
 
-    async fn reserve_file(
+    pub(super) async fn reserve_file(
         &self,
         route: &Route,
         number: usize,
@@ -459,7 +483,21 @@ impl Attempt<'_> {
             return self.reserve_message(route, number, target, previous).map(Some);
         }
 
+        if let Some(mail) = &route.spec.mail {
+            return self
+                .reserve_mail(route, mail, number, target, &content)
+                .boxed()
+                .await
+                .map(Some);
+        }
+
+        self.check_sorted_target(route, &target)?;
         let destination = self.destination(&route.key, false)?;
+        if destination.endpoint.storage().spec.is_api() {
+            // The record must have what the key is derived from before it is used.
+            self.idempotency_key(route, number)?;
+        }
+
         destination.check_not_source(&target, self.file.version.size).await?;
         let handle = destination.reserve(&target, previous).await?;
 
@@ -470,10 +508,7 @@ impl Attempt<'_> {
                     .check_skippable(&target, hash.length(), &hash.finish())
                     .await?;
             }
-            self.record_skipped(TransferredFile {
-                destination: Some(route.label()),
-                ..self.describe(Some((&route.storage, &target)))
-            });
+            self.record_skipped(self.describe_delivery(route, (&route.storage, &target)));
         }
 
         Ok(handle)
@@ -486,10 +521,21 @@ impl Attempt<'_> {
         let mut steps = self.config.spec.steps.iter().chain(&route.spec.steps);
         let is_expanded = size > self.file.version.size && steps.any(|step| step.can_expand());
 
-        if !is_only_output || is_expanded || self.resend().is_some() {
+        if !is_only_output || is_expanded || self.resend().is_some() || route.spec.partner_group.is_some() {
             return None;
         }
         self.source.departure()
+    }
+
+    /// Returns the tracking ID with a suffix, without which an API would ignore a resend and the further files of an archive.
+    fn idempotency_key(&self, route: &Route, number: usize) -> Result<String, Fault> {
+        let id = self.tracking.as_ref().map(|tracking| tracking.id.clone());
+        let id = id.unwrap_or_else(|| format!("{:016x}", self.file.fingerprint()));
+        let output = match self.resend() {
+            Some(_) => self.message_id(route, number)?.into_bytes(),
+            None => [self.file.path.as_bytes(), route.key.as_bytes(), &number.to_be_bytes()].concat(),
+        };
+        Ok(format!("{id}-{:016x}", short_hash(&output)))
     }
 
     async fn write_output(&self, route: &Route, index: u32, handle: &Handle) -> Result<Handle, Fault> {
@@ -509,8 +555,19 @@ impl Attempt<'_> {
             return self.send_message(route, partner, handle, &content).boxed().await;
         }
 
-        let destination = self.destination(&route.key, handle.is_marker)?;
+        if let Some(mail) = &route.spec.mail {
+            return self
+                .send_mail(route, mail, index as usize, handle, &content)
+                .boxed()
+                .await;
+        }
+
+        let mut destination = self.destination(&route.key, handle.is_marker)?;
         let endpoint = destination.endpoint;
+        if endpoint.storage().spec.is_api() {
+            destination.idempotency_key = Some(self.idempotency_key(route, index as usize)?);
+        }
+
         let replace = destination.spec.overwrite == OverwriteRule::Replace;
         let departure = self.departure_for(route, content.size());
         let quota = endpoint
@@ -549,10 +606,12 @@ impl Destinations for Attempt<'_> {
         self.check_unused().boxed().await?;
         self.check_holds(route, content).boxed().await?;
         self.check_recovery(route).await?;
+        self.check_unknown_key(route).boxed().await?;
         self.outputs.clear();
         self.check_resent_copy(content).boxed().await?;
         let files = self.files(route, content).boxed().await?;
-        if self.run.partners.is_needed() {
+        let route = self.resolve(route, &files).boxed().await?;
+        if self.run.partners.is_needed() && route.spec.partner_group.is_none() {
             for (number, file) in files.iter().enumerate() {
                 if let Ok(target) = self.file_target(route, number, &file.name) {
                     self.check_target(route, &target)?;
@@ -564,7 +623,10 @@ impl Destinations for Attempt<'_> {
             .iter()
             .map(|file| file.name.strip_prefix(b"/").unwrap_or(&file.name))
             .collect();
-        let count = self.layout(route, files.len()).count() as u32;
+        let count = match &route.spec.partner_group {
+            Some(group) => self.line_up(route, group, &files).boxed().await?,
+            None => self.layout(route, files.len()).count() as u32,
+        };
         let digest = short_hash(&names.join(&0));
         if route.name.as_ref().is_some_and(NameTemplate::uses_sequence) && self.record.sequence(key).is_none() {
             let first = self.run.take_sequence(&route.sequence_key, files.len() as u32).await;
@@ -576,6 +638,10 @@ impl Destinations for Attempt<'_> {
 
     async fn reserve(&self, key: &str, index: u32, previous: Option<&Handle>) -> Result<Option<Handle>, Fault> {
         let route = self.route(key)?;
+        if route.spec.partner_group.is_some() {
+            return self.reserve_for_next(key).boxed().await;
+        }
+
         let reserved = match self.output(route, index)? {
             Output::File(number) => self.reserve_file(route, number, previous).boxed().await,
             marker => self.reserve_marker(route, &marker).boxed().await,
@@ -624,7 +690,10 @@ impl Destinations for Attempt<'_> {
 
         self.check_partners(&Dependency::Destination(key.to_owned()))?;
         self.check_origin().boxed().await?;
-        self.check_target(self.route(key)?, &handle.path)?;
+        // A copy that waits for its publication would hold up the rest of its group.
+        if self.route(key)?.spec.partner_group.is_none() {
+            self.check_target(self.route(key)?, &handle.path)?;
+        }
 
         let published = self.destination(key, handle.is_marker)?.publish(handle).boxed().await;
         *self.outputs.quota.lock() = None;
@@ -648,6 +717,7 @@ impl Destinations for Attempt<'_> {
             } else {
                 Probe::Published
             }),
+            None if self.route(key)?.spec.mail.is_some() => Ok(Probe::Unknown),
             None => self.destination(key, handle.is_marker)?.probe(handle).boxed().await,
         };
         let probe = self.watch(dependency, &handle.storage, probed)?;
@@ -660,6 +730,7 @@ impl Destinations for Attempt<'_> {
                 InDoubt::AssumeDelivered => InDoubtRule::AssumeDelivered,
             };
             let reason = match (&handle.temporary, &handle.sha256) {
+                _ if self.route(key)?.spec.mail.is_some() => Message::new("sending the mail was interrupted"),
                 (None, _) => Message::new("the upload under the final name was interrupted"),
                 (_, None) => Restriction::CollectsUploads.message("the temporary file was gone right after its upload"),
                 _ => Message::new("the temporary file is gone, and there is no matching file under the final name"),
@@ -691,6 +762,8 @@ impl Destinations for Attempt<'_> {
 
     async fn completed(&self, key: &str, handle: &Handle, completion: Completion) {
         self.run.note_available(&Dependency::Destination(key.to_owned()));
+
+        self.strike_off(key);
 
         let mut file = self.describe_output(key, handle);
         match completion {

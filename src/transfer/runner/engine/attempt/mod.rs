@@ -4,17 +4,20 @@
 
 mod as2;
 mod destinations;
+mod group;
+mod mail;
 mod outcome;
 mod partners;
 mod predecessor;
+mod recipient;
 mod record;
 mod release;
 mod repeats;
 mod slot;
 mod source;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use argosy_delivery::{Fault, FaultKind, Hold, Protocol, Record};
 use argosy_events::TransferredFile;
@@ -26,7 +29,9 @@ use argosy_vfs::Endpoint;
 use parking_lot::Mutex;
 
 use self::destinations::OutputFiles;
+use self::group::Members;
 use self::partners::PartnerWaits;
+use self::recipient::Recipient;
 use self::record::FileRecord;
 use self::release::ReleaseCheck;
 use self::repeats::Repeats;
@@ -70,6 +75,8 @@ pub(super) struct Attempt<'a> {
     /// The last failure of the steps or at a destination. The protocol reports an outage of another destination instead.
     failure: Mutex<Option<String>>,
     partner_waits: PartnerWaits,
+    recipient: OnceLock<Box<Recipient>>,
+    members: Members,
     release_check: ReleaseCheck,
     repeats: Repeats<'a>,
 }
@@ -121,7 +128,7 @@ impl<'a> Attempt<'a> {
             source.set_copy_place(place);
         }
 
-        Self {
+        let attempt = Self {
             run,
             config,
             key: details.key(),
@@ -139,7 +146,11 @@ impl<'a> Attempt<'a> {
             partner_waits: PartnerWaits::default(),
             release_check: ReleaseCheck::default(),
             repeats: Repeats::new(run),
-        }
+            recipient: OnceLock::new(),
+            members: Members::default(),
+        };
+        attempt.restore_recipient();
+        attempt
     }
 
     /// Returns an attempt at a file in an archive. It has no record until the archive has been delivered.
@@ -200,13 +211,38 @@ impl<'a> Attempt<'a> {
 
     /// Describes the source file for an event, together with `target` if there is one.
     fn describe(&self, target: Option<(&Name, &VirtualPath)>) -> TransferredFile {
+        self.describe_for(
+            self.routes().flat_map(|route| self.open_labels(route)).collect(),
+            target,
+        )
+    }
+
+    /// Describes the delivery of the file to `target` at `route`.
+    fn describe_delivery(&self, route: &Route, target: (&Name, &VirtualPath)) -> TransferredFile {
+        let mut labels = Vec::from_iter(self.routes().map(Route::label));
+        let mut label = route.label();
+        if let Some(member) = self.member_label(route) {
+            // The group as a whole waits until the file is complete, which a resend never reports.
+            labels.retain(|other| self.resend().is_none() || *other != label);
+            labels.push(member.clone());
+            label = member;
+        }
+
+        TransferredFile {
+            destination: Some(label),
+            ..self.describe_for(labels, route.spec.mail.is_none().then_some(target))
+        }
+    }
+
+    fn describe_for(&self, destinations: Vec<String>, target: Option<(&Name, &VirtualPath)>) -> TransferredFile {
         let members = self.batch().into_iter().flat_map(|batch| &batch.members);
         TransferredFile {
             arrived_at: self.is_file().then_some(self.file.arrived),
             target_storage: target.map(|(storage, _)| storage.clone()),
             target: target.map(|(_, path)| path.clone()),
             sha256: self.source.sha256(),
-            destinations: self.routes().map(Route::label).collect(),
+            destinations,
+            recipient: self.keyed_recipient().map(|recipient| recipient.partner.clone()),
             resend: self.resend().is_some(),
             members: members
                 .filter_map(|member| Some(member.tracking.as_ref()?.id.clone()))
@@ -241,11 +277,14 @@ impl<'a> Attempt<'a> {
 
     /// Starts the back-off of `dependency` if `result` is an outage.
     fn watch<T>(&self, dependency: Dependency, storage: &Name, result: Result<T, Fault>) -> Result<T, Fault> {
+        let result = result.map_err(|fault| self.limit_to_file(&dependency, fault));
         if let Err(fault) = &result
             && fault.kind == FaultKind::Outage
         {
             self.has_noted_outage.store(true, Ordering::Relaxed);
-            self.run.note_outage(self.config, dependency, storage, fault);
+            if !self.awaits_recipient(&dependency) {
+                self.run.note_outage(self.config, dependency, storage, fault);
+            }
         } else if let Err(fault) = &result
             && matches!(fault.kind, FaultKind::Failed | FaultKind::Permanent)
         {

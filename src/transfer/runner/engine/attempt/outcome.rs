@@ -156,7 +156,7 @@ impl Attempt<'_> {
         let origin = self.check_origin().boxed().await;
         // The protocol does not run for a file that waits, so it cannot notice that the file is gone.
         let is_withdrawn = origin.is_err() && self.is_file() && self.is_unchanged().boxed().await == Ok(false);
-        if !record.has_progress() && (!is_selected || is_withdrawn) {
+        if !record.has_progress() && (!is_selected || is_withdrawn || self.is_replaced(&record).boxed().await) {
             // The file is gone, or an edit of the transfer has deselected it, so drop its record.
             self.protocol().skip(record).boxed().await?;
             self.save(None).await?;
@@ -171,6 +171,14 @@ impl Attempt<'_> {
             Err(fault) => self.postpone(record, fault).boxed().await?,
         };
         self.conclude(outcome).await
+    }
+
+    /// Returns whether another file has taken the place of one that waits. An attempt would end before it opens the file.
+    async fn is_replaced(&self, record: &Record<Handle>) -> bool {
+        let is_own = self.is_file() && self.resend().is_none() && !self.source.endpoint().is_remote();
+        is_own
+            && record.has_met_outage
+            && matches!(self.source.version(None).await, Ok(Some(version)) if version != record.version)
     }
 
     pub(super) fn record_failure(&self, reason: &str, attempts: u32) {
@@ -291,12 +299,24 @@ impl Attempt<'_> {
 
                 // A file can stay open for weeks, and must not keep the next scheduled run from starting.
                 let is_in_use = OpenFile::has_caused(&fault);
-                if is_in_use && !self.config.spec.has_batches() {
+                let has_unknown_key = self.record.unknown_key().is_some();
+                if (is_in_use || has_unknown_key) && !self.config.spec.has_batches() {
                     run.queue.park(self.key);
                 }
 
                 self.set_in_use(is_in_use).boxed().await?;
-                return Ok(self.wait_for_outage(attempts));
+                let delay = self.wait_for_outage(attempts);
+
+                // Only an event of the file can say for which key or which partners it waits.
+                let is_news =
+                    earlier.and_then(|earlier| earlier.error.clone()) != record.and_then(|record| record.error);
+                let awaits_recipient = self
+                    .keyed_recipient()
+                    .is_some_and(|to| self.awaits_partner_at(&to.route));
+                if is_news && (has_unknown_key || awaits_recipient || self.members.has_stopped()) {
+                    self.record_retry(fault.to_string(), attempts, delay);
+                }
+                return Ok(delay);
             }
             Outcome::Retry { fault, attempts } => {
                 let delay = backoff::jittered(retry.delay.0, retry.max_delay(), attempts);

@@ -1,14 +1,16 @@
 //! The record of a file during an attempt: what was last committed, and the details that the next commit adds.
 
 use argosy_delivery::{Fenced, Progress, Record, Records, Stage};
+use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use parking_lot::Mutex;
 
 use super::Attempt;
+use super::recipient::Recipient;
 use crate::endpoint::Handle;
-use crate::engine::ledger::{FileDetails, FileRow, Published, Release, json_length};
+use crate::engine::ledger::{FileDetails, FileRow, GroupProgress, Published, Release, UnknownKey, json_length};
 
 /// The bytes of a record that the list for the script after the delivery may take.
 const MAX_DELIVERED_BYTES: usize = 8 * 1024;
@@ -96,6 +98,37 @@ impl FileRecord {
         self.details.lock().message_seed.get_or_insert(new_seed).clone()
     }
 
+    pub(super) fn recipient(&self) -> Option<(Name, StoragePath)> {
+        self.details.lock().recipient.clone()
+    }
+
+    pub(super) fn set_recipient(&self, recipient: &Recipient) {
+        let folder = StoragePath::new(&recipient.route.storage, &recipient.route.spec.path);
+        self.details.lock().recipient = Some((recipient.partner.clone(), folder));
+    }
+
+    pub(super) fn unknown_key(&self) -> Option<UnknownKey> {
+        self.details.lock().unknown_key.clone()
+    }
+
+    pub(super) fn set_unknown_key(&self, key: Option<UnknownKey>) {
+        self.details.lock().unknown_key = key;
+    }
+
+    /// Reads or changes the progress at the group whose destination is `key`, if its partners have been chosen.
+    pub(super) fn with_group<T>(&self, key: &str, action: impl FnOnce(&mut GroupProgress) -> T) -> Option<T> {
+        let mut details = self.details.lock();
+        details.group.as_mut().filter(|group| group.route == key).map(action)
+    }
+
+    pub(super) fn take_group(&self) -> Option<GroupProgress> {
+        self.details.lock().group.take()
+    }
+
+    pub(super) fn set_group(&self, group: GroupProgress) {
+        self.details.lock().group = Some(group);
+    }
+
     pub(super) fn release(&self) -> Option<Release> {
         self.details.lock().release.clone()
     }
@@ -150,6 +183,8 @@ impl Attempt<'_> {
         file.sha256 = if may_be_retimed { self.source.sha256() } else { None };
         if record.stage == Stage::Kept {
             file.copy = None;
+            file.recipient = None;
+            file.group = None;
             file.sequences.clear();
             file.remembered_by.clear();
         }

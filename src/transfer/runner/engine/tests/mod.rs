@@ -264,6 +264,7 @@ impl Fixture {
         let node = Arc::new(TransferNode {
             wakeups,
             as2: None,
+            mailer: None,
             watcher: Arc::default(),
             journal: argosy_events::Journal::default(),
             cluster: "test".to_owned(),

@@ -131,6 +131,11 @@ impl Pattern {
         Self::compile(syntax, scope, source, MAX_COMPILED_PATTERN_BYTES)
     }
 
+    /// Compiles a regular expression for paths, as the source of a transfer has it.
+    pub fn path_regex(source: &str) -> Result<Self, PatternError> {
+        Self::parse(Syntax::Regex, Scope::Path, source)
+    }
+
     /// Compiles a pattern that was accepted earlier, using the higher limit [`MAX_COMPILED_STORED_PATTERN_BYTES`].
     ///
     /// The release that accepted it may have had a regex engine that needed less memory, and a node stops if it cannot

@@ -1,5 +1,6 @@
 //! The `storage` resource.
 
+mod api;
 mod capabilities;
 mod location;
 mod object;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
 use smart_default::SmartDefault;
 
+pub use self::api::{ApiSettings, UploadMethod};
 pub use self::capabilities::{Listings, StorageCapabilities};
 pub use self::location::StorageLocation;
 pub use self::object::*;
@@ -215,6 +217,7 @@ Examples:
             StorageBackend::Sftp(sftp) => sftp.validate(),
             StorageBackend::Ftp(ftp) => ftp.validate(),
             StorageBackend::Smb(smb) => smb.validate(),
+            StorageBackend::Webdav(http) if http.is_api() => Err(FieldError::new("method", "requires the type `http`")),
             StorageBackend::Webdav(http) | StorageBackend::Http(http) => http.validate(),
         }
     }
@@ -295,6 +298,11 @@ impl Storage {
     /// Returns whether the storage is a WebDAV or plain HTTP server.
     pub fn is_http(&self) -> bool {
         matches!(self.backend, StorageBackend::Webdav(_) | StorageBackend::Http(_))
+    }
+
+    /// Returns whether the storage is an HTTP server that takes each file with `POST`.
+    pub fn is_api(&self) -> bool {
+        matches!(&self.backend, StorageBackend::Http(http) if http.is_api())
     }
 
     /// Returns the character set of the names on a remote server, unless that is UTF-8.

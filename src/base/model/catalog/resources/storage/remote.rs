@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
+use super::{ApiSettings, UploadMethod};
 use crate::catalog::{ClientTls, FieldError, Host, HttpUrl, Secret, split_host_port};
 use crate::ids::Name;
 use crate::path::windows;
@@ -175,11 +176,14 @@ pub struct SmbStorage {
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("required" = ["url"]))]
 pub struct HttpStorage {
-    /// The URL of the folder on the server.
+    /// The URL of the folder on the server, or of the API.
     #[schemars(length(max = 2048), extend("x-endpoint" = true))]
     pub url: HttpUrl,
     /// A bearer token to send instead of a user name and password.
     pub bearer_token: Option<Secret>,
+    /// The settings of an API.
+    #[serde(flatten)]
+    pub api: Box<ApiSettings>,
     /// The CAs that verify the server, and a client certificate.
     pub tls: ClientTls,
     /// The settings that all remote storages have.
@@ -378,11 +382,26 @@ impl SmbStorage {
 }
 
 impl HttpStorage {
+    /// Returns whether each file is posted to `url`.
+    pub fn is_api(&self) -> bool {
+        self.api.method == UploadMethod::Post
+    }
+
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
-        if self.url.contains(['?', '#']) {
-            return Err(FieldError::new("url", "must not have a query or a fragment"));
+        self.api
+            .validate(self.bearer_token.is_some() || self.remote.username.is_some())?;
+        if !self.is_api() {
+            if self.url.contains(['?', '#']) {
+                return Err(FieldError::new("url", "must not have a query or a fragment"));
+            }
+            self.url.trim_final_slashes();
+        } else if !self.remote.root.is_empty() {
+            return Err(FieldError::new(
+                "root",
+                "has no effect with `method: post`; put the whole path in `url`",
+            ));
         }
-        self.url.trim_final_slashes();
+
         if !self.url.is_https() && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "requires an `https://` URL"));
         }

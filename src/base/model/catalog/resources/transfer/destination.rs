@@ -1,10 +1,11 @@
 //! The destinations of a transfer.
 
+use argosy_util::error::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Step;
 use super::source::is_recognizable;
+use super::{MailDestination, PartnerKey, Step};
 use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::limits::MAX_FILE_PATTERNS;
 use crate::catalog::unused::{UnusedFields, refuse_unused};
@@ -17,17 +18,29 @@ const NO_TEMPORARY_NAME: &str = "none";
 /// The part of `temporary_name` that differs for each attempt.
 const ID_PLACEHOLDER: &str = "{id}";
 
-/// A folder or an AS2 partner that files are delivered to.
+/// A folder, partners or mailboxes that files are delivered to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferDestination {
-    /// The storage, unless the files go to an `as2_partner`.
+    /// The storage, unless the files go to an `as2_partner`, by a `partner_key`, to a `partner_group` or by `mail`.
     #[serde(default)]
     pub storage: Option<Ref<Storage>>,
     /// The partner to which the files are sent over AS2 instead. The options for writing a file to a folder, such as
     /// `overwrite` and `verify`, must then keep their defaults.
     #[serde(default)]
     pub as2_partner: Option<Ref<Partner>>,
+    /// Where each file names the partner that gets it instead. The file joins that partner's own route.
+    #[serde(default)]
+    #[schemars(extend("x-since" = 2, "x-label" = "Or the partner that each file names"))]
+    pub partner_key: Option<PartnerKey>,
+    /// The group whose partners each get the file instead. It joins their own routes.
+    #[serde(default)]
+    #[schemars(extend("x-since" = 2, "x-label" = "Or every partner of this group"))]
+    pub partner_group: Option<Name>,
+    /// The people to whom each file is mailed instead.
+    #[serde(default)]
+    #[schemars(extend("x-since" = 2, "x-label" = "Or by mail"))]
+    pub mail: Option<Box<MailDestination>>,
     /// The folder within the storage, created on first use. It can contain dates, such as `/in/{date:%Y%m}`.
     #[serde(default)]
     #[schemars(extend("x-label" = "Folder"))]
@@ -155,16 +168,61 @@ pub enum InDoubtRule {
 }
 
 impl TransferDestination {
+    /// Starts the label of a `partner_group`.
+    pub const GROUP_PREFIX: &str = "partner-group:";
+
     /// Returns what events and commands call the destination: `STORAGE:PATH`, followed by the name template if there is one.
     pub fn label(&self) -> String {
-        let folder = match self.as2_partner {
-            Some(_) => self.storage_name().to_string(),
-            None => format!("{}:{}", self.storage_name(), self.path),
+        let folder = if let Some(key) = &self.partner_key {
+            return key.to_string();
+        } else if let Some(group) = &self.partner_group {
+            return format!("{}{group}", Self::GROUP_PREFIX);
+        } else if let Some(mail) = &self.mail {
+            return mail.to_string();
+        } else if self.as2_partner.is_some() {
+            self.storage_name().to_string()
+        } else {
+            format!("{}:{}", self.storage_name(), self.path)
         };
+
         match &self.name {
             Some(name) => format!("{}/{name}", folder.trim_end_matches('/')),
             None => folder,
         }
+    }
+
+    /// Returns the label of the delivery to one partner of `partner_group`.
+    pub fn member_label(&self, partner: &Name) -> String {
+        format!("{}/{partner}", self.label())
+    }
+
+    /// Splits such a label into that of its group and the name of its partner.
+    pub fn split_member_label(label: &str) -> Option<(&str, &str)> {
+        let (group, partner) = label.split_once('/')?;
+        // The label of a folder has a colon before its path.
+        (group.starts_with(Self::GROUP_PREFIX) && !group.ends_with(':')).then_some((group, partner))
+    }
+
+    /// Returns whether `label` is that of a destination with a key.
+    pub fn is_key_label(label: &str) -> bool {
+        label
+            .strip_prefix(PartnerKey::PREFIX)
+            .is_some_and(|rule| !rule.starts_with('/'))
+    }
+
+    /// Returns whether `label` is that of this destination, or of one of its partners.
+    pub fn has_label(&self, label: &str) -> bool {
+        self.label() == Self::split_member_label(label).map_or(label, |(group, _)| group)
+    }
+
+    /// Returns whether the partners that get a file are found only when it is delivered.
+    pub fn finds_partners(&self) -> bool {
+        self.partner_key.is_some() || self.partner_group.is_some()
+    }
+
+    /// Returns whether the settings name a folder or an AS2 partner.
+    pub fn has_fixed_place(&self) -> bool {
+        !self.finds_partners() && self.mail.is_none()
     }
 
     /// Returns the storage, or what stands for it in events if the files go to an AS2 partner.
@@ -181,6 +239,9 @@ impl TransferDestination {
         Self {
             storage: Some(storage),
             as2_partner: None,
+            partner_key: None,
+            partner_group: None,
+            mail: None,
             path,
             include: Vec::new(),
             exclude: Vec::new(),
@@ -205,7 +266,7 @@ impl TransferDestination {
 
     /// Returns whether both destinations give a file the same path. Those of one transfer then differ in their filters.
     pub fn has_same_names(&self, other: &Self) -> bool {
-        (self.storage_name(), &self.path, &self.name) == (other.storage_name(), &other.path, &other.name)
+        (self.label(), &self.name) == (other.label(), &other.name)
     }
 
     /// Returns whether the destination takes the source file `name`.
@@ -252,28 +313,79 @@ impl TransferDestination {
     }
 
     fn refuse_unused_fields(&self) -> Result<(), FieldError> {
-        refuse_unused(&[UnusedFields {
-            applies: self.as2_partner.is_some(),
-            condition: "with `as2_partner`, because the partner stores the file",
-            hint: "remove it from this destination",
-            fields: &[
-                ("overwrite", self.overwrite != OverwriteRule::default()),
-                ("verify", self.verify != Verification::default()),
-                ("preserve_time", self.preserve_time),
-                ("temporary_name", self.has_own_temporary_name()),
-                ("safe_temporary_files", self.safe_temporary_files),
-            ],
-        }])
+        refuse_unused(&[
+            UnusedFields {
+                applies: self.as2_partner.is_some(),
+                condition: "with `as2_partner`, because the partner stores the file",
+                hint: "remove it from this destination",
+                fields: &[
+                    ("overwrite", self.overwrite != OverwriteRule::default()),
+                    ("verify", self.verify != Verification::default()),
+                    ("preserve_time", self.preserve_time),
+                    ("temporary_name", self.has_own_temporary_name()),
+                    ("safe_temporary_files", self.safe_temporary_files),
+                ],
+            },
+            UnusedFields {
+                applies: self.mail.is_some(),
+                condition: "with `mail`, because no file is stored for the recipients",
+                hint: "remove it from this destination",
+                fields: &[
+                    ("path", !self.path.is_root()),
+                    ("marker", self.marker.is_some()),
+                    ("overwrite", self.overwrite != OverwriteRule::default()),
+                    ("verify", self.verify != Verification::default()),
+                    ("preserve_time", self.preserve_time),
+                    ("temporary_name", self.has_own_temporary_name()),
+                    ("safe_temporary_files", self.safe_temporary_files),
+                ],
+            },
+            UnusedFields {
+                applies: self.finds_partners(),
+                condition: "with `partner_key` or `partner_group`, because the route of each partner decides that",
+                hint: "remove it from this destination",
+                fields: &[
+                    ("path", !self.path.is_root()),
+                    ("steps", !self.steps.is_empty()),
+                    ("marker", self.marker.is_some()),
+                    ("preserve_time", self.preserve_time),
+                    ("temporary_name", self.has_own_temporary_name()),
+                    ("safe_temporary_files", self.safe_temporary_files),
+                ],
+            },
+        ])
     }
 
     pub(super) fn validate(&self, regex: Option<&Pattern>) -> Result<(), FieldError> {
-        if self.storage.is_some() == self.as2_partner.is_some() {
-            return Err(FieldError::new("storage", "or `as2_partner` is required, but not both"));
+        let kinds = [
+            self.storage.is_some(),
+            self.as2_partner.is_some(),
+            self.partner_key.is_some(),
+            self.partner_group.is_some(),
+            self.mail.is_some(),
+        ];
+        if kinds.into_iter().filter(|is_set| *is_set).count() != 1 {
+            let reason = "or else exactly one of `as2_partner`, `partner_key`, `partner_group` and `mail` is required";
+            return Err(FieldError::new("storage", reason));
+        } else if self.path.as_bytes().contains(&b'*') {
+            let reason = Message::hinted(
+                "must be one folder, so it cannot have `*`",
+                "add a destination for each folder, or use `partner_key` or `partner_group`",
+            );
+            return Err(FieldError::new("path", reason));
         } else if self.as2_partner.is_some() && (self.marker.is_some() || !self.path.is_root()) {
             return Err(FieldError::new(
                 "as2_partner",
                 "names an AS2 partner, which cannot have a `path` or a `marker`",
             ));
+        }
+
+        if let Some(key) = &self.partner_key {
+            key.validate(regex).map_err(|error| error.within("partner_key"))?;
+        }
+
+        if let Some(mail) = &self.mail {
+            mail.validate(regex).map_err(|error| error.within("mail"))?;
         }
 
         self.refuse_unused_fields()?;

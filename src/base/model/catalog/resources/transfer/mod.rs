@@ -3,6 +3,8 @@
 mod batch;
 mod dates;
 mod destination;
+mod mail;
+mod partner_key;
 mod schedule;
 mod source;
 mod steps;
@@ -20,6 +22,8 @@ pub use self::batch::*;
 pub use self::dates::expand_folder;
 pub(crate) use self::dates::{expand_globs, sample_folders};
 pub use self::destination::*;
+pub use self::mail::MailDestination;
+pub use self::partner_key::PartnerKey;
 pub use self::schedule::*;
 pub use self::source::*;
 pub use self::steps::*;
@@ -645,6 +649,14 @@ Examples:
                 .validate(pattern.as_ref())
                 .map_err(|error| error.within(&field))?;
             steps::validate_conversions(&destination.steps).map_err(|error| error.within(&field))?;
+
+            let follows_another = self.destinations[..index]
+                .iter()
+                .any(TransferDestination::finds_partners);
+            if destination.finds_partners() && (self.has_batches() || follows_another) {
+                let reason = "cannot have `partner_key` or `partner_group` if another one has, or with batches";
+                return Err(FieldError::new(field, reason));
+            }
 
             if self.destinations[..index].iter().any(|other| {
                 other.has_same_names(destination)

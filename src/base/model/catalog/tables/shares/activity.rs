@@ -33,7 +33,6 @@ pub struct ShareActivity {
 
 /// A file that was uploaded through an upload request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct ReceivedFile {
     /// The name under which it was stored.
     pub name: String,
