@@ -64,6 +64,8 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/traffic", "viewer"),
     ("GET", "/api/v1/files", "auditor"),
     ("GET", "/api/v1/files/{id}", "auditor"),
+    ("GET", "/api/v1/files/{id}/proof", "auditor"),
+    ("POST", "/api/v1/partner-key-tests", "operator"),
     ("POST", "/api/v1/resends", "operator"),
     ("GET", "/api/v1/archive", "auditor"),
     ("GET", "/api/v1/archive/{name}/download", "auditor"),

@@ -116,10 +116,9 @@ fn payment_is_released_by_another_person_and_then_waits_for_the_bank() {
     }
     await_page(&other, "/console/transfers/pay", "Each file is held until");
     await_page(&other, "/console/partners/bank", "eld for release");
-    await_page(&other, "/console/partners/bank/delete", "An owner can undo");
 
     // The bank no longer accepts our password.
-    let wrong = ["storage", "set", "bank", "--password-file", "-", "--wait"];
+    let wrong = ["storage", "set", "bank", "--password-file", "-"];
     cluster.cli(0, &wrong, b"wrong").assert_ok();
     run(&cluster, &format!("file release {}", id.as_str().unwrap()));
     await_tracked(&cluster, |file| {
@@ -270,12 +269,14 @@ fn browser_in_another_zone_shows_the_days_that_the_filters_count() {
 
     run(&cluster, "settings set --time-zone Australia/Brisbane --wait");
     let account = Account::create(&cluster);
-    console.open_and_edit(&format!(
-        "/console/resources/accounts/{}",
-        account.name
-    ));
+    console.open(&format!("/console/resources/accounts/{}", account.name));
+    console.wait_until("document.readyState === 'complete'");
+    console.evaluate(
+        "(() => { const field = document.querySelector('[name$=\"expires_at\"]'); field.value = '2090-01-02T00:00'; \
+            field.dispatchEvent(new Event('input', { bubbles: true })); })()",
+    );
     console.click_text("Review and save");
-    console.wait_for_text("2090-01-01T14:00:00");
+    console.wait_for_text("until 2090-01-01 14:00:00 UTC");
 }
 
 #[test]

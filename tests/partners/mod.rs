@@ -6,6 +6,7 @@ mod create;
 mod delete;
 mod doubts;
 pub mod lifecycle;
+mod moving_in;
 pub mod our_side;
 mod rotate;
 mod routing;

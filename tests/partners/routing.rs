@@ -193,6 +193,7 @@ fn group_does_not_wait_for_one_partner_and_each_gets_a_proof() {
 
     change(&cluster, "late", json!({"partner_groups": ["dealers"]}));
     change(&cluster, "acme", json!({"quota_size": null}));
+    await_output(&cluster, "quota list", "/partners/acme", false);
     run(&cluster, &format!("file retry {id}")).assert_ok();
     await_states(["delivered", "waiting", "collected", "delivered"]);
     run(&cluster, "partner resume bolt").assert_ok();

@@ -2,10 +2,13 @@
 //!
 //! `argosy-import` converts the file. The console gets that as a function, because it must not depend on the server.
 
+use std::collections::BTreeMap;
+
 use argosy_model::ids::Name;
 
 use crate::Problem;
 use crate::changes::DesiredObject;
+use crate::onboarding::Answers;
 
 /// Maximum size of a file, in bytes.
 pub const MAX_CSV_BYTES: usize = 512 * 1024;
@@ -23,12 +26,16 @@ pub struct CsvFile {
     pub storage: Name,
     /// The tenant of the rows that name none.
     pub tenant: Option<Name>,
+    /// The account of ours at which the route of a row ends, unless that names its own.
+    pub our_account: Option<Name>,
 }
 
 /// What a file would create.
 pub struct ConvertedCsv {
     /// The objects. Their passwords are in plain text, so that the API checks them against the policy.
     pub objects: Vec<DesiredObject>,
+    /// The route that each account then gets.
+    pub routes: BTreeMap<String, Answers>,
     /// The result for each row.
     pub rows: Vec<CsvRow>,
     /// The remarks that belong to no single row.

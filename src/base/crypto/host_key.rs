@@ -145,6 +145,8 @@ pub fn import_host_key(pem: &str, passphrase: Option<&str>) -> Result<KeyPair, H
         return Err(HostKeyImportError::TooLarge(pem.len()));
     }
 
+    let normalized = crate::certificates::pem::normalize(pem);
+    let pem = normalized.as_str();
     let passphrase = passphrase.filter(|passphrase| !passphrase.is_empty());
     let key = match (Protection::of(pem), passphrase) {
         (Protection::None, _) => decode_secret_key(pem, None).map_err(|_| HostKeyImportError::NotPem),

@@ -33,6 +33,8 @@ pub enum Evidence {
     Renamed,
     /// Nothing writes to it, so only its time can have been set.
     Immutable,
+    /// It was recorded before this time, at which its storage got another location. A copy may have only its size.
+    Relocated(UnixMillis),
     /// Only an event describes it: by its size, and by the time at which it got its name.
     Logged,
 }
@@ -98,7 +100,8 @@ pub fn compare(expected: FileVersion, evidence: Evidence, found: Found, storage:
             let is_same = has_size && written.0 <= expected.modified.0 + SET_TIME_MILLIS;
             return if is_same { Verdict::Same } else { Verdict::Different };
         }
-        Evidence::ListedCoarsely | Evidence::Unread => false,
+        Evidence::Relocated(_) if has_size => return Verdict::SameIfHashMatches,
+        Evidence::ListedCoarsely | Evidence::Unread | Evidence::Relocated(_) => false,
         // In a bucket, the identity follows from the content.
         Evidence::Renamed => !storage.file_ids && expected.identity != 0,
         Evidence::Immutable => expected.identity != 0,

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use argosy_events::tracking::Tracking;
 use argosy_model::access::{Access, Decision, may_move_folder};
-use argosy_model::catalog::{Mount, Operation, Storage, View};
+use argosy_model::catalog::{Mount, Operation, Storage, StoragePath, View};
 use argosy_model::identity::{ExternalIdentity, effective_account};
+use argosy_model::ids::Name;
 use argosy_model::path::{VirtualPath, windows};
 use argosy_session::{CloseReason, Session};
 use argosy_storage::names::is_reserved;
@@ -81,8 +82,24 @@ pub(super) fn is_mounted(access: &Access, mounted: &MountedPath) -> bool {
     })
 }
 
+/// Returns whether the mount is now the same folder on another storage, and the account's partner owns both while its files move.
+fn is_being_moved(access: &Access, mounted: &MountedPath) -> bool {
+    let Some((mount, partner)) = access.mount_of(&mounted.path).zip(access.account().partner.as_deref()) else {
+        return false;
+    };
+    let is_own = |storage: &Name| {
+        let owner = access.view().partner_at(&StoragePath::new(storage, &mount.folder));
+        owner.is_some_and(|owner| owner.name == *partner)
+    };
+
+    mount.path == mounted.mount_point
+        && mount.folder == mounted.folder
+        && is_own(mount.storage.name())
+        && is_own(&mounted.storage.name)
+}
+
 /// Rejects the use of a storage whose partner is disabled.
-pub(super) fn check_partner(view: &View, storage: &argosy_model::ids::Name) -> Result<(), VfsError> {
+pub(super) fn check_partner(view: &View, storage: &Name) -> Result<(), VfsError> {
     let partner = view
         .storages
         .get(storage)
@@ -109,7 +126,8 @@ pub(super) fn check_mounted(
     }
     let storage = access.view().storages.get(&mounted.storage.name);
     let is_in_place = storage.is_some_and(|storage| storage.spec.location() == mounted.storage.spec.location());
-    if is_mounted(access, mounted) && (is_in_place || operation == Operation::Read) {
+    if (is_mounted(access, mounted) || is_being_moved(access, mounted)) && (is_in_place || operation == Operation::Read)
+    {
         return Ok(());
     }
     let reason = format!("the folder of this {subject} was moved or unmounted");

@@ -168,7 +168,7 @@ struct Inner {
     moves: moves::RunningMoves,
     open_uploads: Arc<upload::open::OpenUploads>,
     /// The accounts of partners whose folders this node has found.
-    checked_accounts: Mutex<BTreeSet<ObjectId>>,
+    checked_accounts: Mutex<BTreeSet<(ObjectId, u64)>>,
     /// The limit on the scans of each storage that has any in progress.
     scan_turns: Mutex<BTreeMap<ObjectId, Weak<Semaphore>>>,
     confirmed_downloads: handle::after_download::ConfirmedDownloads,

@@ -46,6 +46,8 @@ pub enum Exit {
     Removed = 8,
     /// The change was stored as a request, and waits for approval.
     Pending = 9,
+    /// The cluster differs from the file of a dry run.
+    Differs = 10,
 }
 
 /// The error of a failed command.

@@ -37,6 +37,7 @@ mod status;
 pub mod sys;
 mod tree;
 
+pub use self::kinds::partner::connect::RouteArgs;
 use std::ffi::OsString;
 use std::path::Path;
 

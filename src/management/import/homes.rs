@@ -24,7 +24,7 @@ const DEFAULT_STORAGE: &str = "files";
 /// Returns the home that `argosy partner create` gives to the account of `partner`, as a request has it.
 ///
 /// The folders of a tenant are not known here, so an account with a tenant gets its default home instead.
-pub fn partner_home(partner: &Name, has_tenant: bool, options: &Options) -> Result<Value, Problem> {
+pub fn partner_home(partner: &Name, has_tenant: bool, route: &Answers, options: &Options) -> Result<Value, Problem> {
     let mut given = options.storages.iter().map(|storage| storage.name.as_str());
     let storage = match options.storages.first() {
         Some(first) if !given.any(|name| name == DEFAULT_STORAGE) => first.name.clone(),
@@ -38,6 +38,8 @@ pub fn partner_home(partner: &Name, has_tenant: bool, options: &Options) -> Resu
 
     let answers = Answers {
         via: Some(Via::Login),
+        upload_folder: route.upload_folder.clone(),
+        download_folder: route.download_folder.clone(),
         ..Answers::default()
     };
     let created = blueprint::derive(&view, &AdminRole::Owner.into(), partner, &answers)?.created;

@@ -18,10 +18,11 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 
+use argosy_api::onboarding::Answers;
 use argosy_cli::error::CliError;
 use argosy_cli::limits::{BATCH_SIZE, MAX_MANIFEST_BYTES};
 use argosy_cli::output::{self, Format};
-use argosy_cli::{input, sys};
+use argosy_cli::{RouteArgs, input, sys};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -71,6 +72,7 @@ pub enum ImportCommand {
     /// The first row names the columns: name, and any of password, password_hash, keys, totp_secret, required_auth, home,
     /// permissions, groups, allowed_networks, expires_at, enabled, email, description and tenant. The columns partner,
     /// company, identifiers, partner_groups, contact_email, contact_name, contact_purpose and notes create partners; several rows can name the same one.
+    /// The columns our_account or our_server, upload_folder and download_folder give it a route.
     /// Without a home, the account of a partner gets the folders that `argosy partner create` would give it.
     Csv {
         /// The CSV file, in UTF-8
@@ -105,6 +107,8 @@ pub struct Options {
     /// Let the file replace objects of the same name; by default, applying it fails if one exists
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    route: RouteArgs,
 }
 
 fn parse_storage(text: &str) -> Result<StorageRoot, CliError> {
@@ -135,12 +139,14 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
         ImportCommand::Openssh { root, min_uid, .. } => ("openssh", openssh::read(root, *min_uid)?),
         ImportCommand::Csv { input, .. } => ("csv", csv_file::read(&read_source(input)?)?),
     };
+    import.route = options.route.to_answers()?;
     for path in &options.host_keys {
         import.add_host_key(&path.display().to_string(), &Zeroizing::new(input::read_text(path)?));
     }
     let Converted {
         objects,
         folders,
+        routes,
         findings,
         ..
     } = writer::convert(import, source, options);
@@ -164,6 +170,14 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
     if !folders.is_empty() {
         manifest["folders"] = json!(folders);
     }
+    let defaults = json!(Answers::default());
+    for (account, answers) in &routes {
+        let mut answers = json!(answers);
+        if let Some(fields) = answers.as_object_mut() {
+            fields.retain(|name, value| *value != defaults[name.as_str()]);
+        }
+        manifest["routes"][account.as_str()] = answers;
+    }
     let text = Zeroizing::new(output::render(Format::Yaml, &manifest)?);
     sys::write_file(&options.file, text.as_bytes(), 0o600)?;
 
@@ -178,6 +192,9 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
     ))?;
     if partners > 0 {
         output::emit(&format!("Applying it also creates {partners} partner(s).\n"))?;
+    }
+    if !routes.is_empty() {
+        output::emit(&format!("It then gives a route to {} account(s).\n", routes.len()))?;
     }
     for storage in findings.iter().filter(|finding| finding.effect == Effect::NewStorage) {
         let warning = format!(

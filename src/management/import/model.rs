@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::Path;
 
+use argosy_api::onboarding::Answers;
 use argosy_auth::totp::TotpSecret;
 use argosy_cli::input;
 use argosy_crypto::host_key::KeyPair;
@@ -55,6 +56,8 @@ pub struct Import {
     /// combine the settings of groups by other rules than Argosy does.
     pub groups: BTreeMap<String, String>,
     pub host_keys: Vec<KeyPair>,
+    /// The answers about the route of every account.
+    pub route: Answers,
     pub findings: Vec<Finding>,
 }
 
@@ -107,6 +110,8 @@ pub struct Account {
     /// The source has disabled the account.
     pub disabled: bool,
     pub partner: PartnerDetails,
+    /// The answers about its route.
+    pub route: Answers,
     pub description: String,
     pub email: String,
     pub expires_at: Option<UnixMillis>,
@@ -165,6 +170,21 @@ impl Account {
 
     pub fn set(&mut self, field: &str, value: impl Into<Value>) {
         self.fields.insert(field.to_owned(), value.into());
+    }
+
+    /// Takes the answers about its route from `defaults`, where the source has none.
+    pub fn complete_route(&mut self, defaults: &Answers) {
+        let own = std::mem::replace(&mut self.route, defaults.clone());
+        if own.our_account.is_some() || own.our_server.is_some() {
+            if defaults.our_account.is_some() && own.our_account != defaults.our_account || own.our_account.is_none() {
+                self.route.our_keys.clear();
+            }
+            self.route.our_account = own.our_account;
+            self.route.our_server = own.our_server;
+        }
+
+        self.route.upload_folder = own.upload_folder.or(self.route.upload_folder.take());
+        self.route.download_folder = own.download_folder.or(self.route.download_folder.take());
     }
 
     pub fn set_start_folder(&mut self, path: &VirtualPath) {

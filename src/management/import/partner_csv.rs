@@ -29,6 +29,7 @@ pub fn convert_partner_csv(file: &CsvFile) -> Result<ConvertedCsv, Problem> {
 
     let text = file.text.trim_start_matches('\u{feff}');
     let mut import = csv_file::read_limited(text, MAX_CSV_ROWS).map_err(to_problem)?;
+    import.route.our_account.clone_from(&file.our_account);
     if let Some(tenant) = &file.tenant {
         for account in &mut import.accounts {
             account.fields.entry(field!(Account, tenant)).or_insert(json!(tenant));
@@ -52,7 +53,12 @@ pub fn convert_partner_csv(file: &CsvFile) -> Result<ConvertedCsv, Problem> {
     let notes = Vec::from_iter(others.map(|finding| format!("{} {}", finding.object, finding.advice)));
 
     let rows = Vec::from_iter(converted.accounts.iter().map(|account| describe_row(account, &objects)));
-    Ok(ConvertedCsv { objects, rows, notes })
+    Ok(ConvertedCsv {
+        objects,
+        routes: converted.routes,
+        rows,
+        notes,
+    })
 }
 
 fn to_problem(error: CliError) -> Problem {
@@ -103,6 +109,7 @@ mod tests {
             text: text.to_owned(),
             storage: "files".parse().unwrap(),
             tenant: None,
+            our_account: None,
         })
     }
 
@@ -134,6 +141,30 @@ mod tests {
     }
 
     #[test]
+    fn file_as_people_type_it_gives_the_same_objects() {
+        let objects = |text: &str| json!(convert(text).unwrap().objects);
+        let clean = objects("name,password,email,allowed_networks,home\nann,a long phrase,a@b.example,192.0.2.0/24,\n");
+
+        for text in [
+            "User Name;Password;E-mail;Allowed Networks;Home\r\nann;a long phrase;a@b.example;192.0.2.0/24\r\n \r\n",
+            "name,password,email,allowed_networks\nann, a long phrase, a@b.example, 192.0.2.0/24, \n, ,\n",
+        ] {
+            assert_eq!(objects(text), clean, "{text}");
+        }
+
+        for (text, problem) in [
+            ("name,password\nann, a long phrase\n", "has a blank before or after it"),
+            (
+                "name,allowed_networks\nann,198.51.100.7/24\n",
+                "did you mean 198.51.100.0/24?",
+            ),
+        ] {
+            let problems = convert(text).unwrap().rows.remove(0).problems.join(" ");
+            assert!(problems.contains(problem), "{problems}");
+        }
+    }
+
+    #[test]
     fn objects_are_those_of_the_command() {
         let text = "name,partner,company,home\nann,acme,Acme Corp,\nbob,,,/legacy/bob\n";
         let options = Options {
@@ -151,7 +182,8 @@ mod tests {
         assert!(convert(&format!("name\n{}", "ann\n".repeat(MAX_CSV_ROWS))).is_ok());
         for text in [
             "user\nann\n".to_owned(),
-            "name,email\nann\n".to_owned(),
+            "name,email\nann,a@b.example,more\n".to_owned(),
+            "name,alowed networks\nann,192.0.2.1\n".to_owned(),
             format!("name\n{}", "ann\n".repeat(MAX_CSV_ROWS + 1)),
             format!("name{}", ",".repeat(1_000)),
             format!("name\n{}", "a".repeat(MAX_CSV_BYTES)),

@@ -59,7 +59,7 @@ impl Partners {
         let name =
             Name::parse(&details.name).map_err(|error| Message::new(format!("its partner is invalid: {error}")))?;
         let tenant = account_spec[field!(AccountSpec, tenant)].clone();
-        let mut new = json!({});
+        let mut new = json!({ field!(Partner, needs_route): true });
         if !tenant.is_null() {
             new[field!(Partner, tenant)] = tenant.clone();
         }

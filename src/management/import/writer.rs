@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use argosy_admin::dto;
 use argosy_api::field;
 use argosy_api::kinds::account;
+use argosy_api::onboarding::Answers;
 use argosy_cli::DEFAULT_DATA_DIR;
 use argosy_model::catalog::limits::{MAX_GRANTS, MAX_MEMBERSHIPS, MAX_NETWORKS};
 use argosy_model::catalog::{Account as AccountSpec, Kind, MountFields, Operations, RequiredAuth};
@@ -25,6 +26,8 @@ pub struct Converted {
     pub objects: Vec<Value>,
     /// The folders that `apply` creates for each account.
     pub folders: BTreeMap<String, BTreeSet<VirtualPath>>,
+    /// The route that each account then gets.
+    pub routes: BTreeMap<String, Answers>,
     pub findings: Vec<Finding>,
     /// The result for each account, in the order of the source.
     pub accounts: Vec<AccountResult>,
@@ -97,10 +100,13 @@ pub fn convert_without_hashing(mut import: Import, source: &str, options: &Optio
 
     let mut names = BTreeSet::new();
     let mut folders = BTreeMap::new();
+    let mut routes = BTreeMap::new();
     let mut partners = Partners::default();
     let mut results = Vec::new();
     for mut account in accounts {
-        if options.partners {
+        account.complete_route(&import.route);
+        let has_route = account.route.our_account.is_some() || account.route.our_server.is_some();
+        if options.partners || has_route {
             account.use_own_partner();
         }
         let lacks_home = !account.folders.contains_key("/");
@@ -132,6 +138,18 @@ pub fn convert_without_hashing(mut import: Import, source: &str, options: &Optio
                 if !account.new_folders.is_empty() && !spec[field!(AccountSpec, home)].is_null() {
                     folders.insert(account.name.clone(), std::mem::take(&mut account.new_folders));
                 }
+                if has_route && spec[field!(AccountSpec, enabled)] != false {
+                    routes.insert(account.name.clone(), account.route.clone());
+                } else if has_route {
+                    let advice = "is left out, because the account is disabled; use `argosy partner connect` later";
+                    account.report(Effect::Skipped, "route", advice);
+                } else if account.route.upload_folder.is_some() || account.route.download_folder.is_some() {
+                    account.report(
+                        Effect::Skipped,
+                        "route",
+                        "needs an account or a server of ours; name one",
+                    );
+                }
                 add(Kind::Account, &account.name, spec);
                 if let Some((name, spec)) = totp {
                     add(Kind::Totp, &name, spec);
@@ -157,6 +175,7 @@ pub fn convert_without_hashing(mut import: Import, source: &str, options: &Optio
     Converted {
         objects: objects_in_order,
         folders,
+        routes,
         findings: import.findings,
         accounts: results,
     }
@@ -172,7 +191,7 @@ fn add_partner_home(account: &mut Account, options: &Options, spec: &mut Value) 
     };
 
     let has_tenant = !spec[field!(AccountSpec, tenant)].is_null();
-    match homes::partner_home(&partner, has_tenant, options) {
+    match homes::partner_home(&partner, has_tenant, &account.route, options) {
         Ok(mut home) => {
             if !account.has_default_rules {
                 home[field!(MountFields, grants)] = json!(Grants::new(&account.rules).within(&VirtualPath::root()));

@@ -154,6 +154,7 @@ impl Facts {
                 .min()
                 .map(|result| hidden_alert(&partner.name, result)),
         );
+        problems.extend(our_side::check_uploads(&self.view, partner));
         problems.extend(self.check_host_keys(scope, &assessment.alerts));
         problems.extend(self.check_transfers(&partner.name, scope));
         problems.extend(self.staleness.clone().map(|reason| Check::new(&key, Warning, reason)));

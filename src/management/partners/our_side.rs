@@ -186,7 +186,7 @@ pub fn check_dead_ends(view: &Arc<View>, partner: &Object<Partner>) -> Vec<Check
         let is_partners_end = reached
             .iter()
             .any(|(outer, done)| done == needed && folder.is_within(outer));
-        !is_partners_end && !is_reachable(view, folder, *needed)
+        !is_partners_end && !is_reachable(view, folder, *needed, true)
     });
 
     let key = ObjectKey::new(Kind::Partner, &partner.name);
@@ -200,12 +200,40 @@ pub fn check_dead_ends(view: &Arc<View>, partner: &Object<Partner>) -> Vec<Check
     ends.into_iter().map(describe).collect()
 }
 
-fn is_reachable(view: &View, folder: &StoragePath, needed: Operation) -> bool {
+/// Warns if `partner` can upload, and nothing of ours takes the files.
+pub(crate) fn check_uploads(view: &Arc<View>, partner: &Object<Partner>) -> Option<Check> {
+    let names = view.objects(Kind::Account).names_of_partner(&partner.name);
+    let accounts = names.iter().filter_map(|name| view.accounts.get(name));
+    let mut reaches = Vec::from_iter(accounts.flat_map(|account| Access::new(view.clone(), account).reach()));
+    reaches.retain(|reach| reach.operations.contains(&Operation::Write));
+
+    let is_taken = |folder: &StoragePath| is_reachable(view, folder, Operation::Read, !partner.spec.needs_route);
+    let first = reaches.first()?;
+    if reaches.iter().any(|reach| is_taken(&reach.location)) {
+        return None;
+    }
+
+    let message = Message::hinted(
+        format!(
+            "its uploads have nowhere to go: nothing of ours takes them from {}",
+            first.location
+        ),
+        "give it a route with `argosy partner connect`; if a program reads the folder, turn off its `needs_route`",
+    );
+    Some(Check::new(
+        &ObjectKey::new(Kind::Partner, &partner.name),
+        Warning,
+        message,
+    ))
+}
+
+/// Returns whether something of ours can do `needed` in `folder`. With `has_program`, one may use a plain folder directly.
+fn is_reachable(view: &View, folder: &StoragePath, needed: Operation, has_program: bool) -> bool {
     let Some(storage) = view.storages.get(&folder.storage).map(|storage| &storage.spec) else {
         return true;
     };
     let is_plain_folder = storage.posix().is_some() && !view.is_encrypted(&folder.storage);
-    if is_plain_folder || storage.is_remote() || storage.partner.is_some() {
+    if is_plain_folder && has_program || storage.is_remote() || storage.partner.is_some() {
         return true;
     }
 

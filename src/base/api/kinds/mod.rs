@@ -150,6 +150,14 @@ impl<'de, T: Extended> Deserialize<'de> for Shown<T> {
     }
 }
 
+/// Removes the fields of `spec` that a request for a new object of `kind` can leave out, because they have their default.
+pub fn omit_implied(kind: Kind, spec: &mut Value) {
+    retain(input_schema(kind), spec, &|field, value| match field {
+        Some(field) => *value != field["default"] || field["x-explicit"] == true,
+        None => !value.is_null(),
+    });
+}
+
 fn parse_shown(kind: Kind, mut spec: Value) -> Result<Spec, serde_json::Error> {
     let resource = kind.schema();
     retain(resource, &mut spec, &|field, _| field.is_some());

@@ -165,6 +165,9 @@ pub struct Folders {
     /// The paths as the account sees them.
     #[schemars(length(max = MAX_CREATED_FOLDERS))]
     pub paths: Vec<VirtualPath>,
+    /// Create them at the same places on this storage instead, before the account moves there. Its partner must own those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<Name>,
 }
 
 /// The options of a list of endpoints.

@@ -42,7 +42,7 @@ pub struct Answers {
     pub spec: Option<Value>,
     /// Add a route to an existing partner. Its objects are named `PARTNER-ROUTE`, and `spec` is a merge patch.
     pub route: Option<Name>,
-    /// How files move. `login` and `keys` imply `login`, and `server_url` implies `server`.
+    /// How files move. `login`, `keys` and `account` imply `login`, and `server_url` implies `server`.
     pub via: Option<Via>,
     /// Which way files move. Required with `server`. The default is `both`, or `in` for AS2 without a URL. AS2
     /// without this, a URL and the partner's certificate gets only what the sheet needs.
@@ -51,6 +51,15 @@ pub struct Answers {
     pub storage: Option<Name>,
     /// The folder that holds its `inbox` and `outbox`. The default is `/partners/NAME`, within the tenant's folder.
     pub folder: Option<String>,
+    /// Give the route to this existing login. The partner can exist too, and the new objects are named after the login.
+    /// With `route` and our side, the default is the partner's only login, unless the partner has a transfer.
+    pub account: Option<Name>,
+    /// The folder to which the partner uploads, as it sees it. The default is `/inbox`, or the only one of an existing login.
+    pub upload_folder: Option<String>,
+    /// The folder from which it downloads. The default is `/outbox`, or the only one of an existing login.
+    pub download_folder: Option<String>,
+    /// Deliver the files that an existing login has already uploaded. Otherwise its transfer starts paused if there are any.
+    pub deliver_waiting: bool,
     /// The folder to which received files are moved instead of staying in `inbox`, as `[STORAGE:]/PATH`.
     pub move_to: Option<String>,
     /// The folder whose files are sent, instead of `outbox`, as `[STORAGE:]/PATH`.

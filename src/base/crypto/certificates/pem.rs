@@ -121,10 +121,15 @@ fn sections(text: &str, expected: SectionKind, max: usize) -> Result<Vec<Vec<u8>
     Ok(found)
 }
 
-/// Starts every section on a new line. A byte order mark, or a file without a final line break before it, would
-/// otherwise hide the section from the parser.
-pub(super) fn normalize(text: &str) -> Zeroizing<String> {
-    Zeroizing::new(text.replace("-----BEGIN ", "\n-----BEGIN "))
+/// Starts every section on a new line, and removes blanks around lines. A byte order mark, an indentation or a file without
+/// a final line break before it would otherwise hide the section from the parser.
+pub(crate) fn normalize(text: &str) -> Zeroizing<String> {
+    let separated = Zeroizing::new(text.replace("-----BEGIN ", "\n-----BEGIN "));
+    let mut normalized = Zeroizing::new(String::with_capacity(separated.len() + 1));
+    for line in separated.trim_start_matches('\u{feff}').trim_start().lines() {
+        normalized.extend([line.trim(), "\n"]);
+    }
+    normalized
 }
 
 /// Encodes `der` as one PEM section.

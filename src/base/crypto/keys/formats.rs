@@ -44,7 +44,7 @@ const CURVES: [(ObjectIdentifier, &str); 3] = [
 const UNCOMPRESSED_POINT: u8 = 0x04;
 
 /// Splits a file into its keys, each of which is a line or a block from BEGIN to END. Skips byte order marks, blank
-/// lines and comment lines.
+/// lines and comment lines, joins a key that was wrapped, and splits a list of keys.
 ///
 /// # Errors
 /// Fails if the text contains a private key or a control character.
@@ -56,7 +56,10 @@ pub fn split_public_keys(text: &str) -> Result<Vec<String>, SshKeyError> {
     let mut entries = Vec::<String>::new();
     let mut in_block = false;
     for line in text.split(['\r', '\n']) {
-        let line = line.trim_start_matches('\u{feff}').trim().replace('\t', " ");
+        let line = line
+            .trim_start_matches(['\u{feff}', '>', ' '])
+            .trim()
+            .replace(['\t', '\u{a0}'], " ");
         if line.contains(char::is_control) {
             return Err(SshKeyError::ControlCharacter);
         }
@@ -68,6 +71,7 @@ pub fn split_public_keys(text: &str) -> Result<Vec<String>, SshKeyError> {
                 block.extend(["\n", &*line]);
             }
             _ if line.starts_with('#') => {}
+            Some(key) if let Some(separator) = continues(key, &line) => key.extend([separator, &*line]),
             _ => {
                 in_block = marker(&line, "BEGIN ").is_some();
                 entries.push(line);
@@ -75,7 +79,61 @@ pub fn split_public_keys(text: &str) -> Result<Vec<String>, SshKeyError> {
         }
     }
 
-    Ok(entries)
+    let mut keys = Vec::new();
+    for entry in &entries {
+        keys.extend(split_list(entry)?.into_iter().map(str::to_owned));
+    }
+    Ok(keys)
+}
+
+fn starts_key(text: &str) -> bool {
+    ["ssh-", "ecdsa-sha2-", "sk-"]
+        .iter()
+        .any(|prefix| text.starts_with(prefix))
+}
+
+/// Returns what joins `line` to `key`, if a mail program has broken them apart.
+fn continues(key: &str, line: &str) -> Option<&'static str> {
+    let (word, rest) = split_word(line);
+    let is_base64 = word
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
+    if !starts_key(key) || next_key(line).is_some() {
+        return None;
+    }
+
+    match (split_word(key).1, decode_line(key, &[])) {
+        ("", _) if is_base64 => Some(" "),
+        (data, Err(_)) if is_base64 && !data.contains(' ') => Some(""),
+        (_, Ok((_, comment))) if comment.is_empty() && rest.is_empty() && word.contains('@') => Some(" "),
+        _ => None,
+    }
+}
+
+/// Returns where in `text` the first algorithm starts that the data of a key follows.
+fn next_key(text: &str) -> Option<usize> {
+    let (before, _) = text.split_once(" AAAA")?;
+    let start = before.rfind([' ', ',', ';']).map_or(0, |separator| separator + 1);
+    starts_key(&before[start..]).then_some(start)
+}
+
+/// Splits a line that has keys with commas or semicolons between them.
+fn split_list(mut line: &str) -> Result<Vec<&str>, SshKeyError> {
+    let mut keys = Vec::new();
+
+    while marker(line, "BEGIN ").is_none()
+        && let Some(end) = line.find(" AAAA").map(|data| data + 1)
+        && let Some(start) = next_key(&line[end..])
+    {
+        let (key, rest) = line.split_at(end + start);
+        // Without a separator, what looks like a comment may be an option that restricts the next key.
+        let key = key.trim_end().strip_suffix([',', ';']).ok_or(SshKeyError::SharedLine)?;
+        keys.push(key.trim_end());
+        line = rest;
+    }
+
+    keys.push(line);
+    Ok(keys)
 }
 
 /// Returns the label of the first or last line of a block, which starts with `keyword` after its dashes.
@@ -123,18 +181,12 @@ pub(super) fn decode(entry: &str, extra_options: &[&str]) -> Result<(PublicKey, 
 
 /// Decodes `[options] algorithm base64 [comment]`, as described in sshd(8).
 fn decode_line(line: &str, extra_options: &[&str]) -> Result<(PublicKey, String), SshKeyError> {
-    let is_key = |text: &str| {
-        ["ssh-", "ecdsa-sha2-", "sk-"]
-            .iter()
-            .any(|prefix| text.starts_with(prefix))
-    };
-
-    let (options, line) = if is_key(line) {
+    let (options, line) = if starts_key(line) {
         (Vec::new(), line)
     } else {
         split_options(line)
     };
-    if !is_key(line) {
+    if !starts_key(line) {
         return Err(SshKeyError::UnknownFormat);
     }
 

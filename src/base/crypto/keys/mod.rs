@@ -3,6 +3,8 @@
 //! russh verifies signatures, and the catalog stores each account's authorized keys.
 
 mod formats;
+#[cfg(test)]
+mod typed_tests;
 
 use argosy_model::catalog::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES};
 use argosy_util::error::explained;
@@ -30,6 +32,9 @@ pub enum SshKeyError {
     #[error("expected one key but found {0}")]
     #[hint("add each key separately")]
     NotOneKey(usize),
+    #[error("a line has more than one key")]
+    #[hint("put each on a line of its own")]
+    SharedLine,
     #[error("DSA keys are too weak")]
     #[hint("use ssh-ed25519, or set `ssh.legacy_dsa` on a service if a partner supports only DSA")]
     Dsa,

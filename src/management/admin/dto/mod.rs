@@ -542,7 +542,7 @@ pub fn export(spec: &Spec, with_credentials: bool) -> Export {
     });
 
     let complete = value.clone();
-    omit_defaults(input_schema(kind), &mut value);
+    argosy_api::kinds::omit_implied(kind, &mut value);
     omit_dependent_defaults(&mut value, &complete, &kind.dependent_defaults(&complete));
     if with_credentials {
         secrets::mark_unset(kind.schema(), &mut value);

@@ -74,8 +74,11 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
         (_, Some("integer")) if value.is_number() => return check_integer(schema, value, path),
         (_, Some("number")) if value.is_number() => return Ok(()),
         (_, Some(expected)) if expected != type_name(value) => {
-            let needs_quotes = expected == "string" && value.is_number();
-            let hint = if needs_quotes { "; put it in quotes" } else { "" };
+            let hint = match expected {
+                "string" if value.is_number() || value.is_boolean() => "; put it in quotes",
+                "boolean" => "; write true or false, without quotes",
+                _ => "",
+            };
             let reason = format!("must be {}, not {}{hint}", describe_type(schema), type_of(value));
             return Err(Problem::invalid(path, reason));
         }
@@ -245,13 +248,9 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
         "date-time" => UnixMillis::from_date_or_time(text)
             .map(drop)
             .map_err(|error| not_acceptable(path, error)),
-        "network" => match Network::from_str(text).map_err(|error| Problem::invalid(path, error))? {
-            Network(network) if network != network.trunc() => {
-                let hint = format!("did you mean {}?", network.trunc());
-                Err(Problem::invalid(path, Message::hinted("has host bits set", hint)))
-            }
-            _ => Ok(()),
-        },
+        "network" => Network::parse_exact(text)
+            .map(drop)
+            .map_err(|error| Problem::invalid(path, error)),
         "glob" => pattern(Syntax::Glob).map(drop),
         "byte-regex" => pattern(Syntax::Regex).map(drop),
         "name-pattern" => {

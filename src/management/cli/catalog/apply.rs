@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use argosy_api::accounts::{self, CreateFolders};
 use argosy_api::changes::{
-    Apply, ApplyDocument, Changed, DesiredObject, Expected, Export, MAX_SOURCE_CHARS, Planned, UNNAMED_SOURCE,
+    Action, Apply, ApplyDocument, Changed, DesiredObject, Expected, Export, MAX_SOURCE_CHARS, Planned, UNNAMED_SOURCE,
 };
 use argosy_api::limits::MAX_CREATED_FOLDERS;
 use argosy_api::objects::GetObject;
@@ -16,7 +16,7 @@ use argosy_model::catalog::{Kind, ObjectKey};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::sha256;
-use argosy_util::text::excerpt;
+use argosy_util::text::{excerpt, plural};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -26,6 +26,7 @@ use super::rollback::parse_object_ref;
 use crate::client::Reply;
 use crate::confirm::ConfirmArgs;
 use crate::error::{CliError, Exit};
+use crate::kinds::partner::connect::{Routes, check_our_accounts, connect};
 use crate::limits::{BATCH_SIZE, MAX_MANIFEST_BYTES, MAX_NAMES_IN_SUMMARY, PRECONDITION_BATCH_SIZE};
 use crate::resource::edit::{self, ChangeArgs};
 use crate::{Context, Run, input, output};
@@ -54,6 +55,9 @@ pub struct ApplyArgs {
     /// Split a large file into several changes; if one is rejected, the earlier ones remain applied
     #[arg(long, conflicts_with_all = ["dry_run", "request_id"])]
     batched: bool,
+    /// With --dry-run, exit with code 10 if the cluster differs from the file
+    #[arg(long, requires = "dry_run")]
+    exit_code: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -61,13 +65,15 @@ pub struct ApplyArgs {
 }
 
 /// The changes and preconditions in an `apply` file.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Default)]
 struct Manifest {
     objects: Vec<Value>,
     deletes: Vec<Value>,
     expected: Vec<Value>,
     requires: Vec<Value>,
     folders: Folders,
+    /// The routes that logins get after that, as the file has them.
+    routes: serde_json::Map<String, Value>,
     /// Whether the file has the effect of `--adopt-files`, as an import does.
     adopts_files: bool,
     /// The `origin` of each document, or null if it is not an export.
@@ -132,6 +138,46 @@ impl Run for ApplyArgs {
             ..error
         })?;
 
+        let routes = Routes::deserialize(Value::Object(std::mem::take(&mut manifest.routes)));
+        let invalid = CliError::failed("`routes` must map account names to the answers about their routes");
+        let routes = routes.map_err(|error| invalid.with_source(error))?;
+
+        let is_created = |account: &Name| {
+            let mut keys = manifest.objects.iter().map(key_of);
+            keys.any(|(kind, name)| kind == Kind::Account.as_str() && name == account.as_str())
+        };
+        check_our_accounts(context, &routes, is_created).await?;
+
+        self.apply(context, &text, manifest, routes).await
+    }
+}
+
+impl ApplyArgs {
+    async fn plan(&self, context: &Context, text: &str, body: &Value, routes: &Routes) -> Result<(), CliError> {
+        let planned = send(context, text, body, None).await?;
+        edit::print_plan(context, &planned)?;
+        if !routes.is_empty() {
+            let logins = plural(routes.len() as u64, "login");
+            eprintln!("The file also has routes for {logins}, which a dry run cannot check. Existing ones stay.");
+        }
+
+        let changes = planned.details.plan.iter().flat_map(|plan| &plan.changes);
+        match changes.filter(|change| change.action != Action::Unchanged).count() {
+            count if count > 0 && self.exit_code => {
+                let message = format!("the file would change {}", plural(count as u64, "object"));
+                Err(CliError::new(Exit::Differs, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn apply(
+        &self,
+        context: &Context,
+        text: &str,
+        mut manifest: Manifest,
+        routes: Routes,
+    ) -> Result<(), CliError> {
         if manifest.adopts_files {
             context.client.adopt_files();
         }
@@ -145,7 +191,7 @@ impl Run for ApplyArgs {
         }
 
         if self.change.dry_run {
-            return edit::print_plan(context, &send(context, &body, None).await?);
+            return self.plan(context, text, &body, &routes).await;
         }
 
         if !manifest.deletes.is_empty() {
@@ -157,12 +203,12 @@ impl Run for ApplyArgs {
         let steps = manifest.objects.len() + manifest.deletes.len();
         let folders = std::mem::take(&mut manifest.folders);
         let applied = if self.batched && (manifest.objects.len() > BATCH_SIZE || steps > MAX_TRANSACTION_STEPS) {
-            apply_in_batches(context, manifest, &merging, &self.change).await
+            apply_in_batches(context, text, manifest, &merging, &self.change).await
         } else {
-            let changed = send(context, &body, Some(&self.change)).await.inspect_err(|error| {
-                if error.exit == Exit::Pending && !folders.is_empty() {
+            let changed = send(context, text, &body, Some(&self.change)).await.inspect_err(|error| {
+                if error.exit == Exit::Pending && !(folders.is_empty() && routes.is_empty()) {
                     output::warn(
-                        "`folders` is not part of the request; to create them, apply the file again after the approval",
+                        "`folders` and `routes` are not part of the request; apply the file again after the approval",
                     );
                 }
             })?;
@@ -171,14 +217,19 @@ impl Run for ApplyArgs {
 
         if applied.as_ref().err().is_none_or(|error| error.exit == Exit::Partial) {
             create_folders(context, &folders, &body).await?;
+            if !routes.is_empty() {
+                output::emit(output::document_separator(context.format))?;
+                connect(context, routes, &ChangeArgs::default()).await?;
+            }
         }
         applied
     }
 }
 
-/// Applies `body`, or makes a dry run if there is no `change`.
+/// Applies `body`, which comes from `text`, or makes a dry run if there is no `change`.
 async fn send(
     context: &Context,
+    text: &str,
     body: &Value,
     change: Option<&ChangeArgs>,
 ) -> Result<Reply<Changed<Planned>>, CliError> {
@@ -193,7 +244,7 @@ async fn send(
     let mut request = operation.to_request();
     request.body = Some(body.clone());
     let changed = context.client.request(request, Apply::decode_response).await;
-    changed.map_err(|error| name_object(error, body))
+    changed.map_err(|error| name_object(error, text, body))
 }
 
 /// Returns whether the applied request `body` has an account that nevertheless does not exist.
@@ -222,7 +273,10 @@ async fn create_folders(context: &Context, folders: &Folders, body: &Value) -> R
     for (account, paths) in folders {
         for paths in paths.chunks(MAX_CREATED_FOLDERS) {
             let name = account.clone();
-            let folders = accounts::Folders { paths: paths.to_vec() };
+            let folders = accounts::Folders {
+                paths: paths.to_vec(),
+                storage: None,
+            };
             if let Err(error) = context.call(CreateFolders { name, folders }).await {
                 if stays_deleted(context, account, body).await {
                     break;
@@ -240,6 +294,7 @@ async fn create_folders(context: &Context, folders: &Folders, body: &Value) -> R
 /// Applies the objects in batches, then the deletions.
 async fn apply_in_batches(
     context: &Context,
+    text: &str,
     manifest: Manifest,
     merging: &Value,
     change: &ChangeArgs,
@@ -278,7 +333,7 @@ async fn apply_in_batches(
     // Checked first, so that an existing object does not leave the file partly applied.
     for expected in manifest.expected.chunks(PRECONDITION_BATCH_SIZE) {
         let body = json!({ "objects": batches.first(), "expected": expected });
-        send(context, &body, None).await?;
+        send(context, text, &body, None).await?;
     }
 
     let puts = batches.iter().map(|batch| (batch.as_slice(), empty));
@@ -295,7 +350,7 @@ async fn apply_in_batches(
         body[field!(ApplyDocument, objects)] = json!(objects);
         body[field!(ApplyDocument, deletes)] = json!(deletes);
         body[field!(ApplyDocument, expected)] = json!(expected);
-        let changed = send(context, &body, Some(change)).await.map_err(batch_error)?;
+        let changed = send(context, text, &body, Some(change)).await.map_err(batch_error)?;
 
         let summary = match deletes.len() {
             0 => format!("{} objects applied", objects.len()),
@@ -327,15 +382,20 @@ async fn delete_batches(context: &Context, deletes: Vec<Value>) -> Result<Vec<Ve
     Ok(split_deletes(deletes, stored, BATCH_SIZE))
 }
 
-/// Replaces the position of an invalid object in the request `body` with its kind and name, which the file shows.
-fn name_object(error: CliError, body: &Value) -> CliError {
+/// Replaces the position of an invalid object in the request `body` with its kind, its name and the line in `text`.
+fn name_object(error: CliError, text: &str, body: &Value) -> CliError {
     let rewrite = || {
         let field = error.field.as_ref()?;
         let (index, rest) = field.path.strip_prefix("objects[")?.split_once("].")?;
         let object = &body[field!(ApplyDocument, objects)][index.parse::<usize>().ok()?];
         let kind = object[field!(DesiredObject, kind)].as_str()?;
         let name = object[field!(DesiredObject, name)].as_str()?;
-        Some(format!("{kind} `{name}`: `{rest}` {}", field.reason.detail))
+        let line = super::yaml::line_of(text, kind, name, rest).map(|line| format!("line {line}: "));
+        Some(format!(
+            "{}{kind} `{name}`: `{rest}` {}",
+            line.unwrap_or_default(),
+            field.reason.detail
+        ))
     };
     match rewrite() {
         Some(message) => CliError { message, ..error },
@@ -403,6 +463,12 @@ impl Manifest {
             }
         }
 
+        match map.remove("routes") {
+            None => {}
+            Some(Value::Object(routes)) => self.routes.extend(routes),
+            Some(_) => return Err(CliError::failed("`routes` must map account names to their routes")),
+        }
+
         match map.remove("adopt_files") {
             None => {}
             Some(Value::Bool(adopts)) => self.adopts_files |= adopts,
@@ -454,11 +520,16 @@ mod tests {
     #[test]
     fn error_names_invalid_object() {
         let body = json!({ "objects": [{}, { "kind": "account", "name": "bob" }] });
+        let text =
+            "- {kind: account, name: ann}\n- kind: account\n  name: bob\n  spec:\n    y: 1\n    x: [a,\n      b]";
         let message = |path: &str| {
             let response = argosy_api::Problem::invalid(path, "is bad").to_json().to_string();
-            name_object(CliError::from_response(422, response.as_bytes()), &body).message
+            name_object(CliError::from_response(422, response.as_bytes()), text, &body).message
         };
-        assert_eq!(message("objects[1].spec.x"), "account `bob`: `spec.x` is bad");
+        assert_eq!(
+            message("objects[1].spec.x[1]"),
+            "line 7: account `bob`: `spec.x[1]` is bad"
+        );
         assert_eq!(message("objects[0].kind"), "`objects[0].kind` is bad");
     }
 

@@ -1,7 +1,12 @@
 //! Reads YAML, and thereby JSON, within limits.
 
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
-use serde_saphyr::{DuplicateKeyPolicy, Error, MergeKeyPolicy, NonFiniteFloatPolicy, UserMessageFormatter};
+use serde_saphyr::{
+    DuplicateKeyPolicy, Error, MergeKeyPolicy, NonFiniteFloatPolicy, Options, Spanned, UserMessageFormatter,
+};
 
 use crate::error::CliError;
 
@@ -12,16 +17,12 @@ const MAX_ALIASED_VALUES: usize = 1_000_000;
 /// How much text they may stand for.
 const MAX_ALIASED_BYTES: usize = 64 << 20;
 
-/// Returns the documents of `text`.
-///
-/// # Errors
-/// Fails for a repeated key, and beyond the limits above. The error has the line, but quotes no value.
-pub(crate) fn parse(text: &str) -> Result<Vec<Value>, CliError> {
+fn options(text: &str) -> Options {
     // What is written out is limited by the size of the file.
     let written_values = 2 * text.len();
 
     // This preset reads scalars by the rules of YAML 1.2, so that `no` and `0123` remain text.
-    let options = serde_saphyr::serde_yaml! {
+    serde_saphyr::serde_yaml! {
         duplicate_keys: DuplicateKeyPolicy::Error,
         merge_keys: MergeKeyPolicy::Merge,
         non_finite_float_policy: NonFiniteFloatPolicy::Reject,
@@ -38,18 +39,127 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Value>, CliError> {
             max_documents: written_values + 1,
             enforce_alias_anchor_ratio: false,
         },
-    };
+    }
+}
 
-    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
+/// Returns the documents of `text`.
+///
+/// # Errors
+/// Fails for a repeated key, and beyond the limits above. The error has the line, but quotes no value.
+pub(crate) fn parse(text: &str) -> Result<Vec<Value>, CliError> {
+    serde_saphyr::from_multiple_with_options(text, options(text)).map_err(|error| {
         let reason = error.render_with_formatter(&UserMessageFormatter);
         let failure = CliError::failed(format!("invalid JSON or YAML: {reason}"));
-        match error {
-            Error::DuplicateMappingKey { .. } => {
-                failure.with_hint("join the two values, or start the next object with `---` or `-`")
-            }
-            _ => failure,
+        match advice(text, &error) {
+            Some(hint) => failure.with_hint(hint),
+            None => failure,
         }
     })
+}
+
+/// Says what to write instead.
+fn advice(text: &str, error: &Error) -> Option<&'static str> {
+    let number = usize::try_from(error.location()?.line()).ok()?;
+    let line = text.lines().nth(number.checked_sub(1)?)?;
+
+    match error {
+        Error::DuplicateMappingKey { .. } => Some("join the two values, or start the next object with `---` or `-`"),
+        _ if line.trim_start_matches(' ').starts_with('\t') => Some("indent with spaces, not with tabs"),
+        Error::UnknownAnchor { .. } => Some("put a value that starts with `*` in quotes, such as '*/5 * * * *'"),
+        Error::ExternalMessage { .. } => Some(
+            "check the indentation, and put a value in single quotes if it has `: ` or a backslash, or starts with a sign \
+             such as `{` or `@`",
+        ),
+        _ => None,
+    }
+}
+
+/// A value whose parts know where they are written.
+enum Located {
+    Text(String),
+    List(Vec<Spanned<Self>>),
+    Map(Vec<(String, Spanned<Self>)>),
+}
+
+struct LocatedVisitor;
+
+impl<'de> Deserialize<'de> for Located {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(LocatedVisitor)
+    }
+}
+
+impl<'de> Visitor<'de> for LocatedVisitor {
+    type Value = Located;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("any value")
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Located, E> {
+        Ok(Located::Text(text.to_owned()))
+    }
+
+    fn visit_unit<E>(self) -> Result<Located, E> {
+        Ok(Located::Text(String::new()))
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Located, E> {
+        Ok(Located::Text(value.to_string()))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Located, E> {
+        Ok(Located::Text(value.to_string()))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Located, E> {
+        Ok(Located::Text(value.to_string()))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Located, E> {
+        Ok(Located::Text(value.to_string()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Located, A::Error> {
+        let items = std::iter::from_fn(|| items.next_element().transpose());
+        items.collect::<Result<_, _>>().map(Located::List)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Located, A::Error> {
+        let entries = std::iter::from_fn(|| entries.next_entry().transpose());
+        entries.collect::<Result<_, _>>().map(Located::Map)
+    }
+}
+
+impl Located {
+    /// Returns the field with this name, or the item with this index.
+    fn part(&self, step: &str) -> Option<&Spanned<Self>> {
+        match self {
+            Self::Text(_) => None,
+            Self::List(items) => items.get(step.parse::<usize>().ok()?),
+            Self::Map(fields) => fields.iter().find(|(name, _)| name == step).map(|(_, value)| value),
+        }
+    }
+
+    fn find_object(&self, kind: &str, name: &str) -> Option<&Self> {
+        let has = |field, wanted: &str| matches!(self.part(field), Some(Spanned { value: Self::Text(text), .. }) if text == wanted);
+
+        match self {
+            Self::List(items) => items.iter().find_map(|item| item.value.find_object(kind, name)),
+            _ if has("kind", kind) && has("name", name) => Some(self),
+            _ => self.part("objects")?.value.find_object(kind, name),
+        }
+    }
+}
+
+/// Returns the line in which `text` has the field `path` of an object, or as much of that path as it has.
+pub(crate) fn line_of(text: &str, kind: &str, name: &str, path: &str) -> Option<u64> {
+    let documents: Vec<Located> = serde_saphyr::from_multiple_with_options(text, options(text)).ok()?;
+    let object = documents.iter().find_map(|document| document.find_object(kind, name))?;
+
+    let mut steps = path.split(['.', '[', ']']).filter(|step| !step.is_empty());
+    let parts = std::iter::successors(object.part(steps.next()?), |outer| outer.value.part(steps.next()?));
+    Some(parts.last()?.referenced.line())
 }
 
 #[cfg(test)]
@@ -70,6 +180,20 @@ mod tests {
             let message = parse(text).unwrap_err().message;
             assert!(message.contains(&format!("`{key}`")), "{message}");
             assert!(message.contains(&format!("line {line}")), "{message}");
+        }
+    }
+
+    #[test]
+    fn slips_get_their_line_and_advice() {
+        for (slip, advice) in [
+            ("  cron: */5 * * * *", "starts with `*` in quotes"),
+            ("\tenabled: true", "not with tabs"),
+            ("  path: \"C:\\data\"", "single quotes"),
+            ("  name: {name}.done", "single quotes"),
+        ] {
+            let error = parse(&format!("spec:\n{slip}\n")).unwrap_err();
+            assert!(error.message.contains("line 2"), "{slip}: {error}");
+            assert!(error.hint.unwrap_or_default().contains(advice), "{slip}");
         }
     }
 

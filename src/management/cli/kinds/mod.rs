@@ -19,7 +19,7 @@ mod hours;
 mod identity_provider;
 mod join_token;
 mod mount;
-mod partner;
+pub mod partner;
 mod pgp_key;
 mod rotation;
 mod scanner;

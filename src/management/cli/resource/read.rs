@@ -146,6 +146,32 @@ pub async fn list_all(context: &Context, kind: Kind, filter: &ListArgs) -> Resul
     Ok(context.client.list(list).await?.objects)
 }
 
+/// Fetches the objects of a kind that have the value for which `filter` asks, or all without one.
+pub async fn list_where(context: &Context, kind: Kind, filter: Option<(&str, &str)>) -> Result<Vec<Object>, CliError> {
+    let filters = BTreeMap::from_iter(filter.map(|(field, value)| (field.to_owned(), value.to_owned())));
+    let list = |page| ListObjects {
+        kind,
+        read: Default::default(),
+        page,
+        pattern: NamePattern::default(),
+        filters: filters.clone(),
+    };
+    Ok(context.client.list(list).await?.objects)
+}
+
+/// Fetches an object, or returns `None` if it does not exist.
+pub async fn find(context: &Context, kind: Kind, name: &Name) -> Result<Option<Object>, CliError> {
+    let read = GetObject {
+        kind,
+        name: name.clone(),
+        read: Default::default(),
+    };
+    match context.call(read).await {
+        Err(error) if error.code == Some(ProblemCode::NotFound) => Ok(None),
+        found => Ok(Some(found?.value)),
+    }
+}
+
 /// Fetches all changes of one revision.
 pub async fn revision(context: &Context, revision: u64) -> Result<RevisionPage, CliError> {
     let limit = Some(limits::HISTORY_PAGE_SIZE);

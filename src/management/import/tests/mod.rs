@@ -641,7 +641,7 @@ fn csv_rows_storages_and_accepted_settings() {
         (converted.objects.len(), converted.settings(Effect::Skipped, "../x")),
         (3, vec!["account"])
     );
-    assert!(csv_file::read("user\nann\n").is_err() && csv_file::read("name,email\nann\n").is_err());
+    assert!(csv_file::read("user\nann\n").is_err() && csv_file::read("name\nann,more\n").is_err());
 }
 
 /// Returns the JSON pointers of all objects in `value`.

@@ -1,12 +1,12 @@
 //! An object of a partner before the admin API has generated its keys and sealed its secrets.
 
 use argosy_api::field;
-use argosy_api::kinds::{account, certificate, input_schema, pgp_key, storage};
+use argosy_api::kinds::{account, certificate, input_schema, omit_implied, pgp_key, storage};
 use argosy_model::catalog::{
     Account, ExpectedFile, Kind, ObjectKey, PgpKey, RemoteSettings, SftpStorage, Spec, Storage, Transfer,
 };
 use argosy_model::ids::Name;
-use argosy_model::schema::{omit_defaults, retain};
+use argosy_model::schema::retain;
 use serde_json::{Value, json};
 
 /// How we log in to a partner's server.
@@ -132,7 +132,7 @@ impl NewObject {
     }
 }
 
-/// Returns the fields of `spec` that a request can set, and that differ from their defaults.
+/// Returns the fields of `spec` that a request can set, and that differ from their defaults or must be explicit.
 fn chosen_fields(spec: Spec) -> Value {
     let kind = spec.kind();
     let mut value = spec.to_value();
@@ -142,7 +142,7 @@ fn chosen_fields(spec: Spec) -> Value {
             field.is_some_and(|field| field["readOnly"] != true)
         });
     }
-    omit_defaults(input_schema(kind), &mut value);
+    omit_implied(kind, &mut value);
     value
 }
 

@@ -6,6 +6,7 @@
 mod draft;
 mod our_end;
 mod server;
+mod their_end;
 
 use argosy_api::kinds::certificate;
 use argosy_api::onboarding::{Answers, Direction, LoginMethod, Via};
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 
 pub use self::draft::{Draft, NewObject, ServerLogin};
 use self::our_end::OurEnd;
+use self::their_end::{Existing, TheirEnd};
 
 /// The answer behind each field of a generated object, by the start of `KIND.PATH`. The first match counts.
 const ORIGINS: &[(&str, &str)] = &[
@@ -55,6 +57,8 @@ const ORIGINS: &[(&str, &str)] = &[
     ("expected-file", "expect_by"),
 ];
 
+const OUTSIDE_ENCRYPTED: &str = "must be outside the folder of the encrypted files";
+
 /// The objects that the answers call for.
 #[derive(Default)]
 pub struct Blueprint {
@@ -68,6 +72,10 @@ pub struct Blueprint {
     pub default_folder: Option<StoragePath>,
     /// The partner's folder in the home of our account.
     pub account_folder: Option<StoragePath>,
+    /// The folder to which an existing login uploads.
+    pub existing_uploads: Option<StoragePath>,
+    /// The folder from which an existing login downloads.
+    pub existing_downloads: Option<StoragePath>,
     /// The folder on our server whose files are sent.
     pub server_source: Option<StoragePath>,
     /// The folder on our server that gets the partner's files.
@@ -97,25 +105,33 @@ pub fn derive(view: &View, rights: &Rights, name: &Name, answers: &Answers) -> R
         tenant: view.prefix_owner(name.as_str()).cloned(),
         spec,
         current: Value::Null,
+        existing: None,
         blueprint: Blueprint::default(),
     };
 
     if let Some(route) = &answers.route {
-        let current = view.object(&key);
-        let current = current.ok_or_else(|| Problem::not_found(Kind::Partner, name))?;
         builder.stem = format!("{name}-{route}");
-        builder.tenant = current.spec.tenant().cloned();
-        builder.current = current.spec.to_value();
-    } else {
-        builder.choose_tenant()?;
+    } else if let Some(account) = &answers.account {
+        builder.stem = account.to_string();
     }
 
-    if let Some(via) = via(answers)? {
+    let is_new = answers.route.is_none() && (answers.account.is_none() || !view.contains(Kind::Partner, name));
+    if is_new {
+        builder.choose_tenant()?;
+    } else {
+        let current = view.object(&key);
+        let current = current.ok_or_else(|| Problem::not_found(Kind::Partner, name))?;
+        builder.tenant = current.spec.tenant().cloned();
+        builder.current = current.spec.to_value();
+    }
+
+    builder.existing = builder.find_existing()?;
+    if let Some(via) = via(answers, builder.existing.is_some())? {
         builder.add_route(via)?;
     }
 
     let mut blueprint = builder.blueprint;
-    if answers.route.is_none() {
+    if is_new {
         let partner = NewObject {
             name: name.clone(),
             partner: None,
@@ -183,21 +199,32 @@ pub fn point_at_answer(problem: Problem, partner: &Name, answers: &Answers) -> P
 }
 
 fn naming_answer(answers: &Answers) -> &'static str {
-    if answers.route.is_some() { "route" } else { "name" }
+    match answers {
+        Answers { route: Some(_), .. } => "route",
+        Answers { account: Some(_), .. } => "account",
+        _ => "name",
+    }
 }
 
 /// Returns how files move, and rejects the answers that would be ignored with that.
-fn via(answers: &Answers) -> Result<Option<Via>, Problem> {
+fn via(answers: &Answers, has_login: bool) -> Result<Option<Via>, Problem> {
     let via = match answers.via {
         None if answers.server_url.is_some() => Some(Via::Server),
-        None if answers.login.is_some() || !answers.keys.is_empty() => Some(Via::Login),
+        None if has_login || answers.login.is_some() || !answers.keys.is_empty() => Some(Via::Login),
         via => via,
     };
     for answer in given(answers) {
         let reason = match (answer.as_str(), via) {
             ("spec", _) => continue,
             (_, None) => return Err(Problem::invalid("via", "must say how files move: login, server or as2")),
-            ("login" | "keys" | "invitation", Some(Via::Server | Via::As2))
+            ("login" | "keys" | "invitation" | "allowed_networks" | "folder", _) if has_login => {
+                "does not apply to an existing login"
+            }
+            ("deliver_waiting", _) if !has_login => "applies only to an existing login",
+            (
+                "login" | "keys" | "invitation" | "account" | "upload_folder" | "download_folder",
+                Some(Via::Server | Via::As2),
+            )
             | ("allowed_networks", Some(Via::Server)) => "applies only if the partner connects to us",
             (
                 "server_url"
@@ -258,6 +285,8 @@ struct Builder<'a> {
     spec: Value,
     /// The fields of the partner to which a route is added, or null.
     current: Value,
+    /// The login that gets the route, unless one is created.
+    existing: Option<Existing>,
     blueprint: Blueprint,
 }
 
@@ -325,22 +354,22 @@ impl<'a> Builder<'a> {
             return Ok(());
         };
 
-        let base = self.base_folder()?;
-        self.blueprint.default_folder = answers.folder.is_none().then(|| base.clone());
-
         let has_pgp = answers.pgp || answers.pgp_key.is_some() || answers.our_pgp_key.is_some();
+        let theirs = self.their_end(direction, has_pgp)?;
+        let TheirEnd { base, home, .. } = theirs.clone();
         let mut steps = PgpSteps::default();
-        let mut home = base.clone();
         if has_pgp {
             steps = self.add_pgp_keys(direction)?;
-            home = below(&base, "encrypted")?;
         }
 
         let OurEnd {
             received,
             outgoing,
             owned,
-        } = self.add_our_end(&base, direction)?;
+        } = self.add_our_end(&theirs, direction)?;
+        if has_pgp && direction != Direction::In && self.is_within(&outgoing, &home) {
+            return Err(Problem::invalid("send_from", OUTSIDE_ENCRYPTED));
+        }
         if direction == Direction::Both && self.view.place(&received) == self.view.place(&outgoing) {
             return Err(Problem::invalid(
                 "move_to",
@@ -348,8 +377,8 @@ impl<'a> Builder<'a> {
             ));
         }
 
-        let mut arrival = below(&home, "inbox")?;
-        let mut departure = below(&home, "outbox")?;
+        let mut arrival = theirs.upload.location.clone();
+        let mut departure = theirs.download.location.clone();
         let mut watched = None;
 
         if via == Via::Server {
@@ -363,13 +392,16 @@ impl<'a> Builder<'a> {
                 ));
             }
         } else if via == Via::Login || direction != Direction::Out {
-            let account = self.add_account(via, direction, &home)?;
-            let folder = if direction == Direction::Out {
-                "/outbox"
-            } else {
-                "/inbox"
+            let account = match &self.existing {
+                Some(existing) => existing.name.clone(),
+                None => self.add_account(via, direction, &theirs)?,
             };
-            watched = Some(Watched::Account(account, parse_path("folder", Some(folder))?));
+            let folder = if direction == Direction::Out {
+                theirs.download
+            } else {
+                theirs.upload
+            };
+            watched = Some(Watched::Account(account, folder.path));
         }
 
         let mut uses_schedule = false;
@@ -425,10 +457,7 @@ impl<'a> Builder<'a> {
 
                 watched = Some(Watched::Transfer(self.create("-in", Draft::Transfer(spec))?));
             } else if has_pgp && self.is_within(&received, &home) {
-                return Err(Problem::invalid(
-                    "move_to",
-                    "must be outside the folder of the encrypted files",
-                ));
+                return Err(Problem::invalid("move_to", OUTSIDE_ENCRYPTED));
             } else if arrival != received {
                 self.create("-in", Draft::Transfer(spec))?;
             }
@@ -447,10 +476,14 @@ impl<'a> Builder<'a> {
             ));
         }
 
-        for folder in [base].into_iter().chain(owned) {
-            self.record_folder(&folder)?;
+        if self.existing.is_none() || self.may_own(&base) {
+            self.record_folder(&base)?;
         }
-        self.add_expected_file(watched)
+        if let Some(owned) = owned {
+            self.record_folder(&owned)?;
+        }
+        self.add_expected_file(watched)?;
+        self.adopt_existing()
     }
 
     /// Moves the files of `source`, which is on a server, to the outbox below `base`, and returns that.
@@ -534,15 +567,20 @@ impl<'a> Builder<'a> {
             None if via == Via::Server => return Err(missing()),
             None if lacks_url && self.as2("partner_certificates").is_null() => None,
             None if lacks_url => Some(Direction::In),
-            None => Some(Direction::Both),
+            None => Some(match &self.existing {
+                Some(existing) => existing.direction()?,
+                None => Direction::Both,
+            }),
         };
 
         for answer in given(answers) {
             let reason = match (answer.as_str(), direction) {
                 ("spec" | "route" | "via" | "gateway", _) => continue,
                 (_, None) => return Err(missing()),
-                ("move_to" | "pull_from" | "delete_pulled", Some(Direction::Out)) => "applies only if we receive files",
-                ("send_from" | "push_to", Some(Direction::In)) => "applies only if we send files",
+                ("move_to" | "pull_from" | "delete_pulled" | "upload_folder", Some(Direction::Out)) => {
+                    "applies only if we receive files"
+                }
+                ("send_from" | "push_to" | "download_folder", Some(Direction::In)) => "applies only if we send files",
                 _ => continue,
             };
             return Err(Problem::invalid(&answer, reason));
@@ -610,20 +648,14 @@ impl<'a> Builder<'a> {
         Ok(base)
     }
 
-    /// Parses the `text` of an `answer` of the form `[STORAGE:]/PATH`. Without one, returns `default` below `base`.
-    fn our_folder(
-        &self,
-        answer: &str,
-        text: Option<&str>,
-        base: &StoragePath,
-        default: &str,
-    ) -> Result<StoragePath, Problem> {
+    /// Parses the `text` of an `answer` of the form `[STORAGE:]/PATH`. Without one, returns `default`.
+    fn our_folder(&self, answer: &str, text: Option<&str>, default: StoragePath) -> Result<StoragePath, Problem> {
         let Some(text) = text else {
-            return below(base, default);
+            return Ok(default);
         };
         let (storage, path) = match text.split_once(':') {
             Some(parts) if !text.starts_with('/') => parts,
-            _ => (base.storage.as_str(), text),
+            _ => (default.storage.as_str(), text),
         };
         let storage = self.view.storages.get(storage);
         let storage = storage.ok_or_else(|| Problem::invalid(answer, "names a storage that does not exist"))?;
@@ -648,23 +680,15 @@ impl<'a> Builder<'a> {
         self.view.place(outer).contains(&self.view.place(inner))
     }
 
-    fn add_account(&mut self, via: Via, direction: Direction, home: &StoragePath) -> Result<Name, Problem> {
-        use Operation::{Delete, List, Read, Rename, Write};
-
+    fn add_account(&mut self, via: Via, direction: Direction, theirs: &TheirEnd) -> Result<Name, Problem> {
         let answers = self.answers;
-        let mut grants = vec![grant("/", &[List])?];
-        if direction != Direction::Out {
-            // Clients such as WinSCP upload under a temporary name.
-            grants.push(grant("/inbox", &[List, Write, Rename])?);
-        }
-        if direction != Direction::In && via == Via::Login {
-            grants.push(grant("/outbox", &[List, Read, Delete])?);
-        }
+        let receives = direction != Direction::Out;
+        let grants = theirs.grants(receives, direction != Direction::In && via == Via::Login);
 
         let company = self.partner_field(field!(Partner, company)).as_str();
         let mut spec = Box::new(Account {
             description: company.unwrap_or_default().to_owned(),
-            home: Some(Mount::home(home, grants)),
+            home: Some(Mount::home(&theirs.home, grants)),
             ..Account::default()
         });
 
@@ -884,12 +908,12 @@ fn own_destination(folder: &StoragePath) -> TransferDestination {
     }
 }
 
-fn grant(path: &str, allowed: &[Operation]) -> Result<Grant, Problem> {
-    Ok(Grant {
-        scope: GrantScope::Below(parse_path("folder", Some(path))?),
+fn grant(path: &VirtualPath, allowed: &[Operation]) -> Grant {
+    Grant {
+        scope: GrantScope::Below(path.clone()),
         allow: allowed.iter().copied().collect(),
         deny: Operations::NONE,
-    })
+    }
 }
 
 fn below(parent: &StoragePath, name: &str) -> Result<StoragePath, Problem> {

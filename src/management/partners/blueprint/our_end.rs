@@ -17,6 +17,7 @@ use argosy_model::path::VirtualPath;
 use argosy_util::error::Message;
 use serde_json::json;
 
+use super::their_end::TheirEnd;
 use super::{Builder, Draft, NewObject, below, given, grant, parse_path, server};
 use crate::our_side::{OurFolder, unc_path};
 
@@ -80,17 +81,24 @@ fn parse_server_folder(answer: &str, text: &str) -> Result<VirtualPath, Problem>
 }
 
 impl Builder<'_> {
-    /// Adds what our end needs, and says in the summary where it is. `base` is the partner's folder.
-    pub(super) fn add_our_end(&mut self, base: &StoragePath, direction: Direction) -> Result<OurEnd, Problem> {
+    /// Adds what our end needs, and says in the summary where it is.
+    pub(super) fn add_our_end(&mut self, theirs: &TheirEnd, direction: Direction) -> Result<OurEnd, Problem> {
         let answers = self.answers;
         check_answers(answers)?;
+
+        let base = &theirs.base;
+        let [inbox, outbox] = if theirs.home == *base {
+            [&theirs.upload, &theirs.download].map(|folder| folder.location.clone())
+        } else {
+            [below(base, "inbox")?, below(base, "outbox")?]
+        };
 
         let end = match (&answers.our_account, &answers.our_server) {
             (Some(account), _) => self.end_at_account(account, base, direction)?,
             (None, Some(server)) => self.end_at_server(server)?,
             (None, None) => OurEnd {
-                received: self.our_folder("move_to", answers.move_to.as_deref(), base, "inbox")?,
-                outgoing: self.our_folder("send_from", answers.send_from.as_deref(), base, "outbox")?,
+                received: self.our_folder("move_to", answers.move_to.as_deref(), inbox)?,
+                outgoing: self.our_folder("send_from", answers.send_from.as_deref(), outbox)?,
                 owned: None,
             },
         };
@@ -143,7 +151,7 @@ impl Builder<'_> {
     fn end_at_account(&mut self, name: &Name, base: &StoragePath, direction: Direction) -> Result<OurEnd, Problem> {
         let is_new = !self.answers.our_keys.is_empty() || self.answers.our_password.is_some();
         let home = if is_new {
-            self.add_our_account(name, &base.storage)?
+            self.add_our_account(name, &self.storage()?)?
         } else {
             self.use_our_account(name)?
         };
@@ -212,7 +220,7 @@ impl Builder<'_> {
 
         // It cannot put a file where no transfer takes it, or rename a partner's folder.
         let grants = vec![
-            grant("/", &[List])?,
+            grant(&VirtualPath::root(), &[List]),
             grant_matching("/*/inbox/*", &[Read, Delete])?,
             grant_matching("/*/outbox/*", &[Write, Rename, Delete])?,
         ];

@@ -184,7 +184,11 @@ impl Identity {
                 };
                 has_content(endpoint.read(path, 0).await?, size, sha256).await?
             }
-            (Verdict::SameIfHashMatches, None) | (Verdict::Different, _) => false,
+            // A file that nobody has read, such as a skipped one, is the same if it was there when the location changed.
+            (Verdict::SameIfHashMatches, None) => {
+                matches!(expected.evidence, Evidence::Relocated(time) if found.changed <= time)
+            }
+            (Verdict::Different, _) => false,
         };
 
         self.state.lock().confirmed = is_same.then_some(found);

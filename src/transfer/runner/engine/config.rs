@@ -77,6 +77,8 @@ pub(super) struct Config {
     /// The destinations, in the order of delivery.
     pub routes: Vec<Route>,
     pub endpoints: BTreeMap<Name, Endpoint>,
+    /// When the source's storage, if it is one of ours, was last found to have another location.
+    pub relocated_at: Option<UnixMillis>,
     /// The character set of the names on the source's server, unless that is UTF-8.
     pub source_charset: Option<&'static encoding_rs::Encoding>,
     /// The storage for the only copy of a file that a remote source gives out once.
@@ -208,6 +210,7 @@ impl Config {
         let source = endpoints
             .get(spec.source.storage.name())
             .ok_or("the source storage does not exist")?;
+        let relocated_at = run.note_location(source).await?;
         let context = SelectorContext {
             clock: clock.clone(),
             views: run.node.views.clone(),
@@ -263,6 +266,7 @@ impl Config {
             revisions: revisions(&view, &run.name),
             routes: routes(&configured, &spec, regex.as_ref())?,
             endpoints,
+            relocated_at,
             copy_storage,
             archive_base: spec.default_archive_base(&view),
             source_charset: view

@@ -140,6 +140,9 @@ pub(super) struct FileDetails {
     /// The routes that remember this file, by their hashes. To them it is no repeat.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remembered_by: Vec<u64>,
+    /// [`Config::relocated_at`](super::config::Config::relocated_at) when the version was recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relocated_at: Option<UnixMillis>,
     /// The partner that the file names or whose turn it is, and its outgoing folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recipient: Option<(Name, StoragePath)>,
@@ -246,6 +249,7 @@ impl FileDetails {
             release: None,
             resent_by: None,
             remembered_by: Vec::new(),
+            relocated_at: None,
             recipient: None,
             unknown_key: None,
             group: None,

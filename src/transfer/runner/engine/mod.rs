@@ -32,6 +32,7 @@ mod outages;
 mod partners;
 mod queue;
 mod release;
+mod relocation;
 mod renames;
 mod scans;
 mod status;

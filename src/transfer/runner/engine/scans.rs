@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_api::transfers::FileState;
 use argosy_delivery::Fault;
 use argosy_events::Event;
-use argosy_model::catalog::{StoragePath, TransferDestination, TransferTrigger};
+use argosy_model::catalog::{AfterDelivery, StoragePath, TransferDestination, TransferTrigger};
 use argosy_model::path::VirtualPath;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -128,6 +128,25 @@ impl TransferRun {
         self.node.watcher.watch(config.source_endpoint().ok()?, snapshot?)
     }
 
+    /// Creates the missing source of a partner's route on our side, because those who upload to it may not.
+    async fn create_source(&self, config: &Config) -> Result<(), StateError> {
+        let source = config.source_endpoint()?;
+        // Kept files would count as gone, and be delivered again if their folder came back.
+        let is_emptied = config.spec.after != AfterDelivery::Keep && config.dated.is_none();
+        // The folders of a partner are moved aside after its deletion.
+        let exists = (self.node.views)().transfers.get(&self.name).is_some();
+
+        if config.spec.partner.is_some()
+            && is_emptied
+            && exists
+            && !source.is_remote()
+            && let Err(error) = source.caller().create_folder_all(&config.spec.source.path).await
+        {
+            tracing::warn!(%error, "failed to create the source folder");
+        }
+        Ok(())
+    }
+
     /// Returns what was listed, if no further scan is needed until that changes.
     async fn scan(&self, config: &Config, timetable: &mut Timetable) -> Result<Option<Snapshot>, StateError> {
         let storage = config.source_storage();
@@ -166,6 +185,10 @@ impl TransferRun {
             scan.ignored.extend(skipped.into_inner());
             scan.waiting.extend(held.into_inner());
             self.collect_batch(config, scan).await?;
+        }
+
+        if result.as_ref().is_ok_and(|scan| scan.is_source_missing) {
+            self.create_source(config).await?;
         }
 
         let fault = scan_fault(config, &result).await?;

@@ -2,6 +2,7 @@
 //!
 //! That job asks every few seconds. The answer comes from memory, and a record is read only once after each change.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 
 use argosy_api::transfers::{FileState, MAX_TROUBLED_FILES, Outage, TransferTrouble, TroubledFile};
@@ -153,18 +154,17 @@ impl TransferRun {
             return Vec::new();
         }
 
-        let load = self.queue.load();
-        let pending = load.overflow + load.queued + (load.retrying + load.working) as u64;
+        let pending = LazyCell::new(|| self.queue.pending(config));
         let known = self.queue.outages().into_iter().map(|outage| {
             let waiting = if outage.dependency == Dependency::Scan {
                 0
             } else {
-                pending
+                *pending
             };
             (outage.obstacle, waiting)
         });
         let hold = self.queue.hold_reason(config);
-        let hold = hold.map(|reason| (Obstacle::untyped(reason), pending));
+        let hold = hold.map(|reason| (Obstacle::untyped(reason), *pending));
 
         let now = self.node.clock.now();
         let mut outages = Vec::new();

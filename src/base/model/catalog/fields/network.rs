@@ -7,6 +7,7 @@ use std::ops::Deref;
 use std::str::FromStr;
 
 use argosy_util::error::Explain;
+use argosy_util::error::Message;
 use ipnet::IpNet;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,20 @@ impl AllowList<Network> {
     pub fn allows_address(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.allows(|network| network.contains(&address))
+    }
+}
+
+impl Network {
+    /// Parses what a person has typed. An address with a prefix may mean the address or its network, so it is refused.
+    pub fn parse_exact(text: &str) -> Result<Self, Message> {
+        let network: Self = text
+            .parse()
+            .map_err(|error: NetworkError| Message::new(error.to_string()))?;
+        if network.0 != network.trunc() {
+            let hint = format!("did you mean {}?", network.trunc());
+            return Err(Message::hinted("has host bits set", hint));
+        }
+        Ok(network)
     }
 }
 

@@ -55,6 +55,9 @@ pub struct Partner {
     /// The accounts of ours that collect its files and upload those for it. Each has one of `folders` directly in its home.
     #[schemars(length(max = MAX_PARTNER_FOLDERS), extend("uniqueItems" = true))]
     pub our_accounts: Vec<Ref<Account>>,
+    /// No program of ours reads its folders directly, so its uploads need a transfer or an account of ours. An import sets this.
+    #[schemars(extend("x-since" = 2))]
+    pub needs_route: bool,
     /// Maximum total size of the files in its folders.
     #[schemars(extend("x-label" = "Quota (size)"))]
     pub quota_size: Option<ByteSize>,

@@ -213,7 +213,7 @@ async fn create(call: Call, CreateFolders { name, folders }: CreateFolders) -> R
     let access = Access::new(view.clone(), find_account(&view, &name)?);
     let id = view.accounts.get(&name).map(|account| account.id);
     for path in &folders.paths {
-        let result = create_folder(&call, &access, path).await;
+        let result = create_folder(&call, &access, path, folders.storage.as_ref()).await;
         call.node.journal.record_for(
             id,
             Event::AccountFolderCreated {
@@ -249,7 +249,7 @@ pub(crate) async fn create_granted_folders(call: &Call, name: &Name) -> Vec<Stri
             && grant.allow.contains(Operation::List)
         {
             failures.extend(
-                create_folder(call, &access, path)
+                create_folder(call, &access, path, None)
                     .await
                     .err()
                     .map(|problem| problem.detail),
@@ -260,11 +260,17 @@ pub(crate) async fn create_granted_folders(call: &Call, name: &Name) -> Vec<Stri
     failures
 }
 
-async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> Result<(), Problem> {
+async fn create_folder(
+    api: &AdminApi,
+    access: &Access,
+    path: &VirtualPath,
+    elsewhere: Option<&Name>,
+) -> Result<(), Problem> {
     let located = access.mount_of(path).and_then(|mount| {
         let mut below = path.components().skip(mount.path.components().count());
         let folder = below.try_fold(mount.folder.clone(), |folder, name| folder.join(name).ok())?;
-        Some((access.view().storages.get(mount.storage.name())?.clone(), folder))
+        let storage = access.view().storages.get(elsewhere.unwrap_or(mount.storage.name()))?;
+        Some((storage.clone(), folder))
     });
     let outside = || {
         Problem::invalid(
@@ -273,6 +279,18 @@ async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> R
         )
     };
     let (storage, folder) = located.ok_or_else(outside)?;
+    if elsewhere.is_some() {
+        let owner = access
+            .view()
+            .partner_at(&argosy_model::catalog::StoragePath::new(&storage.name, &folder));
+        if owner.is_none_or(|owner| access.account().partner.as_deref() != Some(&owner.name)) {
+            return Err(Problem::invalid(
+                "storage",
+                format!("has no folder of the account's partner for {path}"),
+            ));
+        }
+    }
+
     let created = tokio::time::timeout(limits::FOLDER_DEADLINE, files(api)?.create_folder(storage, folder)).await;
     created.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
         let detail = format!("failed to create {path}: {error}");

@@ -70,6 +70,8 @@ async fn create(
         check_unused(call, view, &transaction, folder).boxed().await?;
     }
 
+    check_existing(call, view, &transaction, &blueprint).boxed().await?;
+
     let verified = verify_server(call, &transaction).boxed().await?;
     let mut invitation = None;
     if blueprint.login == Some(LoginMethod::Invitation) {
@@ -217,7 +219,14 @@ async fn hold_earlier_files(
             // Any other new storage is the partner's own server.
             view.contains(Kind::Storage, &source.storage)
         };
-        if may_have_files {
+        let is_own = Some(&source) == blueprint.existing_uploads.as_ref();
+        if may_have_files && is_own && !answers.deliver_waiting {
+            transfer.paused = true;
+            warnings.push(format!(
+                "{key} starts paused, because {source} may have files that were already processed; remove those, and \
+                 run `argosy transfer resume {name}`"
+            ));
+        } else if may_have_files && !is_own {
             transfer.paused = true;
             warnings.push(format!(
                 "{key} starts paused, because {source} may have undelivered files of an earlier partner; remove any \
@@ -344,6 +353,40 @@ async fn check_unused(
         "rename that folder, or choose another name for the partner",
     );
     Err(Problem::invalid("our_account", reason))
+}
+
+/// Rejects a folder that an existing login does not have, because its route would never see a file.
+async fn check_existing(
+    call: &Call,
+    view: &View,
+    transaction: &Transaction,
+    blueprint: &Blueprint,
+) -> Result<(), Problem> {
+    let Some(files) = &call.files else { return Ok(()) };
+    let deadline = Instant::now() + limits::FOLDER_DEADLINE;
+
+    for (answer, folder) in [
+        ("upload_folder", &blueprint.existing_uploads),
+        ("download_folder", &blueprint.existing_downloads),
+    ] {
+        let Some(folder) = folder else { continue };
+        let listing = files.list(
+            find(&view.storages, &folder.storage)?,
+            folder.path.clone(),
+            String::new(),
+        );
+
+        if until(deadline, listing)
+            .await
+            .is_err_and(|error| error.kind() == ErrorKind::NotFound)
+        {
+            // The catalog decides whether the caller may know that.
+            plan::preview(call, &call.caller, transaction.clone()).boxed().await?;
+            let reason = Message::hinted(format!("is {folder}, which does not exist"), "correct it, or create it");
+            return Err(Problem::invalid(answer, reason));
+        }
+    }
+    Ok(())
 }
 
 fn needs_pin(unpinned: &Unpinned) -> Problem {

@@ -20,7 +20,10 @@ use crate::{Context, Run, confirm, input, parse};
 const HEADINGS: &[(&str, &str)] = &[
     ("Options", "company contact notes tenant enabled"),
     ("How files move", "via direction route"),
-    ("They connect to us", "key-file login allowed-network"),
+    (
+        "They connect to us",
+        "key-file login allowed-network upload-folder download-folder",
+    ),
     (
         "We connect to them",
         "server-url server-user server-password-file server-private-key-file server-ca-file host-key \
@@ -69,6 +72,12 @@ struct CreateArgs {
     /// Let them log in only from this network (repeatable)
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     allowed_network: Vec<String>,
+    /// Folder to which they upload, as they see it; by default /inbox
+    #[arg(long, value_name = "PATH")]
+    upload_folder: Option<String>,
+    /// Folder from which they download, as they see it; by default /outbox
+    #[arg(long, value_name = "PATH")]
+    download_folder: Option<String>,
     /// Their server: `sftp://USER@HOST`, `ftpes://` (FTPS), `ftps://` (implicit FTPS) or `https://` (WebDAV)
     #[arg(long, value_name = "URL")]
     server_url: Option<String>,
@@ -189,6 +198,10 @@ impl CreateArgs {
             direction: self.direction,
             storage: self.storage,
             folder: self.folder,
+            account: None,
+            upload_folder: self.upload_folder,
+            download_folder: self.download_folder,
+            deliver_waiting: false,
             move_to: self.move_to,
             send_from: self.send_from,
             our_account: self.our_account,
@@ -232,7 +245,7 @@ impl CreateArgs {
 }
 
 /// Names the flag of a rejected answer.
-fn name_flag(error: CliError) -> CliError {
+pub(super) fn name_flag(error: CliError) -> CliError {
     let Some(path) = error.field.as_ref().map(|field| field.path.clone()) else {
         return error;
     };

@@ -1,9 +1,11 @@
 //! Flags and additional subcommands of `argosy partner`.
 
+pub mod connect;
 mod contacts;
 mod create;
 mod delete;
 mod hold;
+mod relocate;
 mod show;
 mod test;
 
@@ -56,6 +58,15 @@ pub enum PartnerCommand {
     /// The test runs on the node that you are connected to, and fails if one of its checks does. It writes and removes a
     /// hidden file on the partner's server, and sends the file argosy-test.txt over AS2.
     Test(test::TestArgs),
+    /// Give a route to logins that exist, such as imported ones
+    ///
+    /// Their passwords, keys and folders stay as they are. A login without a partner gets one of its name.
+    Connect(connect::ConnectArgs),
+    /// Move a partner's homes and their files to another storage
+    ///
+    /// The paths stay the same, so moving it back undoes this. No transfer and no other account may use a folder
+    /// in the homes. It waits until the partner is logged out. If it is interrupted, run it again.
+    Move(relocate::MoveArgs),
     /// Place and lift legal holds on a partner's files
     #[command(subcommand)]
     Hold(hold::HoldCommand),
@@ -81,6 +92,8 @@ impl Run for PartnerCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::Removal(command) => command.run(context).await,
+            Self::Connect(args) => args.run(context).await,
+            Self::Move(args) => args.run(context).await,
             Self::Hold(command) => command.run(context).await,
             Self::Sheet(args) => args.run(context).await,
             Self::Test(args) => args.run(context).await,

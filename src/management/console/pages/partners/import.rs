@@ -91,6 +91,7 @@ impl Import {
             text: ctx.form.get("csv").to_owned(),
             storage: ctx.form.get("storage").parse()?,
             tenant: ctx.only_tenant().cloned(),
+            our_account: super::wizard::name_in(&ctx.form, "our_account")?,
         };
         let converted = blocking(move || convert(&file)).await.map_err(Error::internal)?;
 
@@ -116,6 +117,20 @@ impl Import {
             }
         }
         Ok(())
+    }
+
+    /// Returns a `data:` URL with the generated passwords, so that no request can fetch them later.
+    fn password_file(&self) -> Option<String> {
+        let rows = self
+            .passwords
+            .iter()
+            .map(|(name, password)| format!("{name},{password}\r\n"));
+        let text = format!("name,password\r\n{}", String::from_iter(rows));
+        let url = format!(
+            "data:text/csv;charset=utf-8,{}",
+            argosy_util::percent::encode_bytes(text.as_bytes())
+        );
+        (!self.passwords.is_empty()).then_some(url)
     }
 
     fn is_invited(&self, row: &CsvRow) -> bool {
@@ -208,6 +223,23 @@ impl Import {
         }
         if self.reject_existing(ctx).await? {
             return Ok(Verdict::Refused(CORRECT_ROWS.to_owned()));
+        }
+
+        let mut ours = BTreeMap::<_, u64>::new();
+        for name in self.file.routes.values().filter_map(|route| route.our_account.as_ref()) {
+            *ours.entry(name).or_default() += 1;
+        }
+        for (name, count) in ours {
+            if !super::routes::exists(ctx, Kind::Account, name.as_str()).await? {
+                let reason =
+                    format!("our account `{name}` does not exist; add it with the first partner, in the wizard");
+                return Ok(Verdict::Refused(reason));
+            }
+            let note = format!(
+                "our account `{name}` then exchanges files with {}",
+                plural(count, "login")
+            );
+            self.file.notes.push(note);
         }
 
         let reply = match ctx.call_adopting(self.operation(true), true).await {
@@ -334,6 +366,9 @@ struct NewAccount {
     invitation: Option<NewInvitation>,
     /// Why its invitation could not be created or sent.
     problem: Option<String>,
+    is_disabled: bool,
+    /// What else is wrong with its row or its route.
+    remarks: Vec<String>,
 }
 
 #[derive(Template)]
@@ -343,6 +378,8 @@ struct ResultPage<'a> {
     result: String,
     problems: Vec<String>,
     accounts: Vec<NewAccount>,
+    /// A URL that has the generated passwords as a CSV file.
+    passwords: Option<String>,
 }
 
 async fn create(ctx: &Context, import: Import) -> Result {
@@ -366,7 +403,18 @@ async fn create(ctx: &Context, import: Import) -> Result {
         accounts.extend(join_all(pending).await.into_iter().flatten());
     }
 
+    let rows = import.file.rows.iter().filter(|row| row.partner.is_some());
+    for (row, account) in rows.zip(&mut accounts) {
+        match add_route(ctx, &import.file, row).await {
+            Ok(warnings) => account.remarks.extend(warnings),
+            Err(error) => account.remarks.push(format!("it has no route: {error}")),
+        }
+    }
+
     let mut problems = review::remaining_warnings(&reply);
+    for row in import.file.rows.iter().filter(|row| row.partner.is_none()) {
+        problems.push(format!("row {} was left out: {}", row.number, row.problems.join("; ")));
+    }
     for (node, _, reason) in review::lagging(&reply) {
         problems.push(format!("on {node}: {reason}"));
     }
@@ -376,9 +424,19 @@ async fn create(ctx: &Context, import: Import) -> Result {
         result: format!("Created {}. {}.", import.count_partners(), review::enforcement(&reply)),
         problems,
         accounts,
+        passwords: import.password_file(),
     })?;
     let headers = [("argosy-replace", "#main"), ("argosy-location", PAGE)];
     Ok((ctx.is_script().then_some(headers), page).into_response())
+}
+
+/// Creates the route of the account of `row`, if it gets one, and returns the warnings.
+async fn add_route(ctx: &Context, file: &ConvertedCsv, row: &CsvRow) -> Result<Vec<String>> {
+    let Some((partner, answers)) = row.partner.as_ref().zip(file.routes.get(&row.account)) else {
+        return Ok(Vec::new());
+    };
+    let reply = super::routes::connect(ctx, partner, row.account.parse()?, answers, false).await?;
+    Ok(reply.warnings)
 }
 
 /// Invites the account of `row` if that was chosen, and describes it. Returns `None` if the row was left out.
@@ -389,6 +447,8 @@ async fn hand_over(ctx: &Context, import: &Import, row: &CsvRow) -> Option<NewAc
         password: import.passwords.get(&row.account).cloned(),
         invitation: None,
         problem: None,
+        is_disabled: row.outcome == RowOutcome::Disabled,
+        remarks: row.problems.clone(),
     };
 
     if import.is_invited(row) {

@@ -4,6 +4,7 @@ mod connection;
 mod delete;
 mod import;
 mod list;
+mod routes;
 mod selection;
 mod sheet;
 mod show;

@@ -36,6 +36,7 @@ pub(super) async fn submit(ctx: Context) -> Result {
     let edit = match ctx.form.get("action") {
         "export" => return Ok(ctx.redirect(&partner_export::href(&names), "")),
         "dismiss" => return dismiss_alerts(&ctx, &names).await,
+        "connect" => return super::routes::connect_selected(&ctx, &names, return_url(&ctx)).await,
         "enable" => Edit::enabled("Enable", true),
         "disable" => Edit::enabled("Disable", false),
         "pause" => Edit::pause(&ctx)?,

@@ -156,7 +156,7 @@ async fn form(ctx: Context) -> Result {
     })
 }
 
-fn name_in(form: &Fields, input: &str) -> Result<Option<Name>> {
+pub(super) fn name_in(form: &Fields, input: &str) -> Result<Option<Name>> {
     let name = form.trimmed(input).map(|text| Name::parse(&text)).transpose();
     name.map_err(|error| argosy_api::Problem::invalid(input, format!("is not acceptable: {error}")).into())
 }
@@ -215,6 +215,12 @@ fn read_answers(form: &Fields) -> Result<Answers> {
 
     answers.storage = name_in(form, "storage")?;
     answers.folder = form.trimmed("folder");
+    if answers.via == Some(Via::Login) && receives {
+        answers.upload_folder = form.trimmed("upload_folder");
+    }
+    if answers.via == Some(Via::Login) && sends {
+        answers.download_folder = form.trimmed("download_folder");
+    }
     read_our_side(form, &mut answers)?;
     if receives && answers.our_account.is_none() {
         answers.move_to = form.trimmed("move_to");
@@ -268,6 +274,13 @@ fn read_our_side(form: &Fields, answers: &mut Answers) -> Result<()> {
 }
 
 fn read_login(form: &Fields, answers: &mut Answers) -> Result<()> {
+    if form.is("login", "existing") {
+        let missing = || argosy_api::Problem::invalid("account", "is needed");
+        answers.account = Some(name_in(form, "account")?.ok_or_else(missing)?);
+        answers.deliver_waiting = form.has("deliver_waiting");
+        return Ok(());
+    }
+
     answers.login = form.choice("login")?;
     if answers.login == Some(LoginMethod::Key) {
         answers.keys.extend(form.trimmed("key"));

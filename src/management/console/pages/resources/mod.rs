@@ -691,6 +691,7 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
                     name: name.parse()?,
                     folders: Folders {
                         paths: vec![path.clone()],
+                        storage: None,
                     },
                 })
                 .await;

@@ -101,9 +101,12 @@ impl<'a> Attempt<'a> {
         config: &'a Config,
         endpoint: Endpoint,
         file: SourceFile,
-        details: FileDetails,
+        mut details: FileDetails,
         earlier: Option<Record<Handle>>,
     ) -> Self {
+        if earlier.is_none() {
+            details.relocated_at = config.relocated_at;
+        }
         let subject = match details.resend.clone() {
             Some(resend) => Subject::Resend(resend),
             None if details.is_batch => Subject::Batch(run.batches.open().filter(|batch| batch.path == details.path)),
@@ -115,7 +118,7 @@ impl<'a> Attempt<'a> {
         let mut source = SourcePath::new(run.endpoints.clone(), endpoint, details.path.clone(), action);
         source.set_rejection(source::rejection(run, config, &subject, &file));
         source.set_expected(
-            source::expected(&file, &details, earlier.as_ref()),
+            source::expected(config, &file, &details, earlier.as_ref()),
             details.is_announced,
         );
 

@@ -93,8 +93,10 @@ impl Attempt<'_> {
         let Some(mut record) = self.record.committed() else {
             return Ok(false);
         };
-        // Without a hash or a migration, another version is another file.
-        let may_be_same = self.source.sha256().is_some() || self.source.endpoint().storage().spec.encryption.enabled;
+        // Without a hash, a migration or a new location, another version is another file.
+        let may_be_same = self.is_relocated()
+            || self.source.sha256().is_some()
+            || self.source.endpoint().storage().spec.encryption.enabled;
         if !may_be_same || self.is_unchanged().await != Ok(true) {
             return Ok(false);
         }
@@ -104,8 +106,9 @@ impl Attempt<'_> {
             return Ok(false);
         };
         // A header names only the last version, so the record of a kept file must follow each migration.
-        if record.stage == Stage::Kept && found.predecessor == Some(self.file.version) {
+        if record.stage == Stage::Kept && found.predecessor == Some(self.file.version) || self.is_relocated() {
             record.version = encode_version(found.version);
+            self.note_relocation();
         }
         self.record.set_listed(listed);
         self.save(Some(&record)).await?;

@@ -172,6 +172,16 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    /// Returns whether the record is from an earlier location of the storage.
+    pub(super) fn is_relocated(&self) -> bool {
+        self.config.relocation_of(&self.record.details.lock()).is_some()
+    }
+
+    /// Notes that the record has the version at the present location.
+    pub(super) fn note_relocation(&self) {
+        self.record.details.lock().relocated_at = self.config.relocated_at;
+    }
+
     /// Returns what is stored for `record`.
     fn row(&self, record: &Record<Handle>) -> FileRow {
         let mut file = self.record.details.lock().clone();
@@ -179,6 +189,7 @@ impl Attempt<'_> {
         // new file with the same content.
         let may_be_retimed = self.source.endpoint().capabilities().file_ids
             || matches!(record.stage, Stage::Delivered | Stage::Rejected)
+            || record.stage == Stage::Kept && !self.source.endpoint().is_remote()
             || file.is_announced && record.stage == Stage::Sending;
         file.sha256 = if may_be_retimed { self.source.sha256() } else { None };
         if record.stage == Stage::Kept {

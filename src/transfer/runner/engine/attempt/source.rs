@@ -68,8 +68,14 @@ pub(super) fn rejection(run: &TransferRun, config: &Config, subject: &Subject, f
 }
 
 /// Returns what earlier attempts have found out about the file.
-pub(super) fn expected(file: &SourceFile, details: &FileDetails, earlier: Option<&Record<Handle>>) -> Expected {
+pub(super) fn expected(
+    config: &Config,
+    file: &SourceFile,
+    details: &FileDetails,
+    earlier: Option<&Record<Handle>>,
+) -> Expected {
     let evidence = match earlier.map(|record| record.stage) {
+        _ if let Some(time) = config.relocation_of(details) => Evidence::Relocated(time),
         _ if details.sha256.is_none() => Evidence::Unread,
         Some(Stage::Delivered | Stage::Rejected) => Evidence::Read,
         Some(Stage::Sending | Stage::Kept) | None => Evidence::ReadEarlier,

@@ -329,6 +329,30 @@ impl Files {
         (self.urgent.len() + self.scanned.len()) as u64
     }
 
+    /// Returns the number of files that are ready, moving or between two attempts. A file can be queued both as an arrival
+    /// and by a scan, and stay queued after it has been started or delivered.
+    pub(super) fn pending(&self, config: &Config) -> u64 {
+        let arrivals = self.urgent.iter().filter_map(|(key, work)| match work {
+            Work::Deliver(file) => Some((*key, file)),
+            _ => None,
+        });
+        let scanned = self
+            .scanned
+            .iter()
+            .map(|file| (FileKey::new(config.source_storage(), &file.path), file));
+        let queued = arrivals.chain(scanned).filter(|(key, file)| {
+            let fingerprint = file.fingerprint();
+            !self.removed.contains(&fingerprint) && !self.is_recorded(*key, || fingerprint)
+        });
+
+        let others = self.urgent.iter().filter(|(_, work)| !matches!(work, Work::Deliver(_)));
+        let moving = self.active.iter().filter(|(_, active)| active.shown.is_some());
+
+        let mut keys: HashSet<_> = self.retries.keys().chain(moving.map(|(key, _)| key)).copied().collect();
+        keys.extend(queued.map(|(key, _)| key).chain(others.map(|(key, _)| *key)));
+        self.overflow + keys.len() as u64
+    }
+
     /// Returns why the queued files must wait for an operator, if they must.
     pub(super) fn hold_reason(&self, config: &Config) -> Option<&'static str> {
         if config.spec.source.strict_order && self.failed + self.in_doubt > 0 {

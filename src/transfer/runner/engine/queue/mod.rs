@@ -444,6 +444,10 @@ impl Queue {
         }
     }
 
+    pub(super) fn pending(&self, config: &Config) -> u64 {
+        self.files.lock().pending(config)
+    }
+
     /// Returns why the queued files wait for an operator, if there are any and they do.
     pub(super) fn hold_reason(&self, config: &Config) -> Option<&'static str> {
         let files = self.files.lock();
@@ -482,7 +486,7 @@ impl Queue {
             error,
             source_error: reason(Dependency::Scan),
             destination_errors,
-            pending: files.overflow + files.queued() + (shown().count() + files.retries.len()) as u64,
+            pending: files.pending(config),
             retrying: files.retries.len() as u64,
             failed: files.failed,
             in_doubt: files.in_doubt,

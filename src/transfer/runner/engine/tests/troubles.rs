@@ -281,3 +281,24 @@ async fn changes_show_between_the_runs_of_a_transfer_and_start_no_delivery() {
     await_trouble(&run, |trouble| trouble.files.is_empty()).await;
     assert!(fixture.read("files/out").is_empty());
 }
+
+#[tokio::test]
+async fn backlog_counts_each_file_once() {
+    const FILES: u64 = 500;
+    let mut fixture = Fixture::new(json!({"destinations": [{"storage": "other", "path": "/out"}]}));
+    let names = Vec::from_iter((0..FILES).map(|number| format!("/in/{number}")));
+    for name in &names {
+        fixture.write(&format!("files{name}"), name);
+    }
+
+    let (run, _work) = fixture.start();
+    eventually("the outage", || run.report().error.is_some()).await;
+    run.announce(names.iter().map(|name| path(name).into()).collect());
+    eventually("each file twice in the queue", || run.queue.load().queued > FILES).await;
+
+    eventually("the number", || run.report().pending == FILES).await;
+    await_trouble(&run, |trouble| {
+        trouble.outages.iter().any(|outage| outage.waiting == FILES)
+    })
+    .await;
+}
