@@ -59,7 +59,8 @@ fn identity_provider_accepts_only_the_fields_of_its_type() {
         let problem = build_one(&node, Kind::IdentityProvider, "a", spec).err().unwrap();
         assert_eq!(problem.to_json()["field"], field, "{}", problem.detail);
     }
-    let minimal = json!({ "type": "http", "url": url, "tls": {}, "home": { "storage": "s", "folder": "/{username}" } });
+    let home = json!({ "storage": "s", "folder": "/{username}" });
+    let minimal = json!({ "type": "http", "url": url, "tls": {}, "home": home, "allowed_groups": "any" });
     let built = build_one(&node, Kind::IdentityProvider, "a", minimal.clone()).unwrap();
     assert_eq!(export(&built.spec, false).spec, Some(minimal));
     let again = build_one(&node, Kind::IdentityProvider, "a", output_json(&built.spec)).unwrap();

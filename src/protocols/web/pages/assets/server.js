@@ -27,7 +27,9 @@ export function parseProblem(status, text) {
   } catch {
     // The response probably came from a proxy. Report just the status.
   }
-  if (status === 401) return new ApiError(status, problem.code || '', 'Your session has ended. Reload the page to sign in again.');
+  if (status === 401 && problem.code !== 'other-account') {
+    return new ApiError(status, problem.code || '', 'Your session has ended. Reload the page to sign in again.');
+  }
   const message = [problem.detail, problem.hint].filter(Boolean).join('; ').replace(/`([^`]*)`/g, '“$1”');
   return new ApiError(status, problem.code || '', toSentence(message || `The server returned an error (${status || 'unexpected response'}).`));
 }

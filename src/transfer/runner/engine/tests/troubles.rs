@@ -285,7 +285,8 @@ async fn changes_show_between_the_runs_of_a_transfer_and_start_no_delivery() {
 #[tokio::test]
 async fn backlog_counts_each_file_once() {
     const FILES: u64 = 500;
-    let mut fixture = Fixture::new(json!({"destinations": [{"storage": "other", "path": "/out"}]}));
+    let destinations = json!([{"storage": "other", "path": "/out"}]);
+    let mut fixture = Fixture::new(json!({"destinations": destinations, "retry": {"delay": "1h"}}));
     let names = Vec::from_iter((0..FILES).map(|number| format!("/in/{number}")));
     for name in &names {
         fixture.write(&format!("files{name}"), name);
