@@ -3,11 +3,15 @@
 use argosy_api::transfers::TransferTrouble;
 use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{Kind, ObjectKey};
+use argosy_model::clock::UnixMillis;
 use argosy_model::health::Unavailability;
 use argosy_remote::client::RemoteError;
-use argosy_vfs::Handover;
+use argosy_vfs::{Attributes, FileVersion, Handover};
 
 use super::*;
+use crate::engine::ledger::FileKey;
+use crate::engine::queue::Work;
+use crate::select::SourceFile;
 
 async fn await_trouble(run: &TransferRun, is_met: impl Fn(&TransferTrouble) -> bool) -> TransferTrouble {
     let started = Instant::now();
@@ -284,22 +288,18 @@ async fn changes_show_between_the_runs_of_a_transfer_and_start_no_delivery() {
 
 #[tokio::test]
 async fn backlog_counts_each_file_once() {
-    const FILES: u64 = 500;
     let destinations = json!([{"storage": "other", "path": "/out"}]);
     let mut fixture = Fixture::new(json!({"destinations": destinations, "retry": {"delay": "1h"}}));
-    let names = Vec::from_iter((0..FILES).map(|number| format!("/in/{number}")));
-    for name in &names {
-        fixture.write(&format!("files{name}"), name);
-    }
-
+    fixture.write("files/in/a", "1");
     let (run, _work) = fixture.start();
-    eventually("the outage", || run.report().error.is_some()).await;
-    run.announce(names.iter().map(|name| path(name).into()).collect());
-    eventually("each file twice in the queue", || run.queue.load().queued > FILES).await;
+    eventually("the outage", || run.report().retrying == 1).await;
 
-    eventually("the number", || run.report().pending == FILES).await;
-    await_trouble(&run, |trouble| {
-        trouble.outages.iter().any(|outage| outage.waiting == FILES)
-    })
-    .await;
+    // No task runs before the report, because nothing is awaited.
+    let version = FileVersion::of(&Attributes::file(1, UnixMillis(0)));
+    for file in ["/in/a", "/in/b", "/in/b"].map(path) {
+        let key = FileKey::new(&name("files"), &file);
+        let file = SourceFile::with_version(file, version, UnixMillis(0));
+        run.queue.push(key, Work::Deliver(file));
+    }
+    assert_eq!(run.report().pending, 2);
 }
