@@ -52,14 +52,15 @@ fn find_who_downloaded_a_file() {
     console.wait_for_text("File: prices-");
     console.screenshots("activity");
     console.click_text("Downloads");
-    console.wait_for_text("No events match");
+    // The delivery counts, because the file has left.
+    console.wait_until("document.readyState === 'complete' && document.querySelectorAll('.event').length === 1");
     console.click_text("Live tail");
     console.wait_for_text("Stop live tail");
     let download = format!("get /new-{name} {}\n", local.display());
     Login::new(cluster, &receiver, 2).sftp(&download).assert_ok();
     console.wait_until(&format!(
         "document.querySelector('.event').innerText.includes({})",
-        json!(receiver.name)
+        json!(format!("{} downloaded", receiver.name))
     ));
     console.click(".event summary");
     console.assert_accessible();

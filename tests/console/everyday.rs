@@ -200,6 +200,10 @@ fn directory_and_scanner() {
     ] {
         console.fill(label, spec.pointer(field).unwrap().as_str().unwrap());
     }
+    // The form is drawn again after this choice.
+    let any_group = "document.querySelector('input[type=checkbox][name*=allowed_groups]')";
+    console.evaluate(&format!("{any_group}.click()"));
+    console.wait_until(&format!("{any_group}.defaultChecked"));
     console.click_text("Advanced");
     console.fill("CA certificates", spec["tls"]["ca_certificates"].as_str().unwrap());
     console.click_text("Test");

@@ -145,7 +145,7 @@ fn drain_a_node() {
     console.screenshots("cluster-no-quorum");
 
     cluster.nodes[1].start();
-    console.click_text("Remove n3");
+    console.click_text("Remove for good");
     console.fill("Type n3 to confirm", "n3");
     console.click_text("Remove");
     eventually("n3 is removed", limits::START, || {

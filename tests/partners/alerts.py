@@ -564,7 +564,7 @@ CASES = [
          lambda route: route.remedy("edit", input=NEW_PASSWORD)),
     Case("changed-host-key", Outbound, "untrusted", "host key", change_host_key, trust_new_host_key),
     Case("server-down", Outbound, "unreachable", "does not respond", stop_bank, start_bank),
-    Case("folder-denied", Outbound, "failed", "denies access", deny_uploads_at_bank, allow_uploads_at_bank),
+    Case("folder-denied", Outbound, "failed", "Permission denied", deny_uploads_at_bank, allow_uploads_at_bank),
     Case("name-exists", Outbound, "failed", "name exists", occupy_name_at_bank, free_name_at_bank),
     Case("paused-partner", Outbound, "paused", "is paused", pause("partner"), lambda route: route.remedy("resume")),
 ]
