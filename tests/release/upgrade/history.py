@@ -108,7 +108,9 @@ class PartialUploads(Item):
 
     def check(self, node):
         for partner, size in self.sizes.items():
-            assert self.kept(node, partner) == size, partner
+            # This release has a client repeat up to 255 KiB, and the previous one a byte.
+            kept = self.kept(node, partner)
+            assert size - (256 << 10) < kept <= size, (partner, kept, size)
             assert "large.csv" not in self.company.received(partner)
 
     def use(self, node):
