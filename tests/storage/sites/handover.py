@@ -50,7 +50,7 @@ class Partner:
 
         self.deployment.command(0, "transfer", "resume", f"{self.name}-in")
         session = self.login(0)
-        wait_until("the inbox to empty", lambda: all(name.endswith(".tmp") for name in session.listdir()) and is_idle(), seconds=180)
+        wait_until("the inbox to empty", lambda: all(name.lower().endswith(".tmp") for name in session.listdir()) and is_idle(), seconds=180)
 
         prefix = f"received/{self.name}/"
         keys = [key[32:].decode() for key in self.deployment.garage.rows(0, prefix)]
