@@ -237,12 +237,48 @@ fn edited_location_of_a_storage_repeats_no_delivery() {
 }
 
 /// Ends the scripts even if the test fails.
-struct Stop<'a>(&'a AtomicBool);
+pub(super) struct Stop<'a>(pub &'a AtomicBool);
 
 impl Drop for Stop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
+}
+
+/// Gives each user a chroot in `homes` with a waiting file, and imports them from the configuration of that machine.
+fn import_chrooted(cluster: &Cluster, homes: &Path, names: &[String]) {
+    let machine = homes.parent().unwrap();
+    let homes_there = format!("/{}", homes.file_name().unwrap().display());
+    let mut passwd = String::new();
+    let mut shadow = String::new();
+
+    for (uid, name) in (61_001..).zip(names) {
+        passwd += &format!("{name}:x:{uid}:61000::/keys:/usr/sbin/nologin\n");
+        shadow += &format!("{name}:*:19000:0:99999:7:::\n");
+
+        let chroot = homes.join(name);
+        fs::create_dir_all(chroot.join("upload")).unwrap();
+        write(&chroot.join("download/waiting.csv"), name);
+        for folder in ["upload", "download"] {
+            std::os::unix::fs::chown(chroot.join(folder), Some(uid), None).unwrap();
+        }
+    }
+
+    let config = format!("Match Group sftp\n  ChrootDirectory {homes_there}/%u\n  ForceCommand internal-sftp\n");
+    write(&machine.join("etc/ssh/sshd_config"), &config);
+    write(&machine.join("etc/passwd"), &passwd);
+    write(&machine.join("etc/shadow"), &shadow);
+    write(&machine.join("etc/group"), "sftp:x:61000:\n");
+    write(&machine.join("keys/.ssh/authorized_keys"), &public_key(test_key(0)));
+
+    let mut command = argosy();
+    let root = machine.display();
+    let line = format!("import openssh --root {root} --partners --storage old={homes_there}");
+    command.current_dir(cluster.path("")).args(words(&line));
+    process::run(command, b"").assert_ok();
+
+    let file = cluster.path("import.yaml");
+    run(cluster, &format!("apply --wait -f {}", file.display())).assert_ok();
 }
 
 #[test]
@@ -263,11 +299,7 @@ fn server_is_taken_over_partner_by_partner_while_scripts_run() {
         .assert_enforced();
 
     let names = Vec::from_iter((0..PARTNERS).map(|number| format!("p{number}")));
-    for name in &names {
-        fs::create_dir_all(server.home().join(name).join("upload")).unwrap();
-        write(&server.home().join(name).join("download/waiting.csv"), name);
-    }
-    import(&cluster, &names, "--storage old=/srv").assert_ok();
+    import_chrooted(&cluster, &server.home(), &names);
 
     let current = AtomicUsize::new(0);
     let is_done = AtomicBool::new(false);
