@@ -21,7 +21,7 @@ use argosy_encryption::{KeyError, KeyStore};
 use argosy_model::catalog::tables::migrations::MigrationMode;
 use argosy_model::catalog::{HttpUrl, Object, View};
 use argosy_storage::encrypted::{BLOCK_BYTES, Cipher, DecryptError, HEADER_BYTES, Header, Key};
-use argosy_storage::names::{KEYS_FOLDER, is_staging};
+use argosy_storage::names::{KEYS_FOLDER, MOVED_FOLDER, is_staging};
 use argosy_storage::object::Unseal;
 use clap::Args;
 use serde_json::json;
@@ -65,6 +65,7 @@ fn walk(root: &Path) -> impl Iterator<Item = (PathBuf, io::Result<File>)> + use<
                     if (entry.file_type()?.is_file() || entry.file_type()?.is_dir())
                         && !is_staging(entry.file_name().as_bytes())
                         && entry.file_name() != KEYS_FOLDER
+                        && entry.file_name() != MOVED_FOLDER
                     {
                         pending.push(entry.path());
                     }

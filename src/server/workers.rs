@@ -189,6 +189,10 @@ fn job_context(cx: Components) -> JobContext {
             node: node.clone(),
             vfs: vfs.clone(),
         }),
+        Arc::new(argosy_vfs::storages::moving::StorageMoveJob {
+            node: node.clone(),
+            vfs: vfs.clone(),
+        }),
         Arc::new(KeyRotation { node: node.clone() }),
         Arc::new(CertificateRenewal { node: node.clone() }),
         Arc::new(NotificationJob {

@@ -28,6 +28,7 @@ mod resources;
 mod review;
 mod routing;
 mod statements;
+mod storage_move;
 mod tenants;
 
 // Signing in and search.

@@ -10,3 +10,4 @@ mod moving_in;
 pub mod our_side;
 mod rotate;
 mod routing;
+mod storage_move;

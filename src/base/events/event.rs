@@ -1016,6 +1016,16 @@ events! {
         unreadable_files: u64,
         unsearched: Vec<String>,
     },
+    /// A storage has been moved from one location to another, with this many files and bytes.
+    #[event(402, "storage-moved", Info, Success)]
+    #[sentence(Always, "Storage {storage} was moved to {to}")]
+    StorageMoved {
+        storage: Name,
+        from: String,
+        to: String,
+        files: u64,
+        bytes: u64,
+    },
     /// The files of the deleted partner or account (`kind`) `name` have been dealt with. `action` is `moved aside`, `deleted` or `moved back`,
     /// and `revision` is that of the deletion.
     #[event(470, "partner-files-processed", Info, Success)]

@@ -597,6 +597,17 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
             },
         ),
         (
+            402,
+            "storage-moved",
+            Event::StorageMoved {
+                storage: name(),
+                from: "/srv/files".to_owned(),
+                to: "s3://files/".to_owned(),
+                files: 1,
+                bytes: 2,
+            },
+        ),
+        (
             470,
             "partner-files-processed",
             Event::PartnerFilesProcessed {

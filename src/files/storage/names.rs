@@ -19,6 +19,9 @@ pub const UNDELIVERED_FOLDER: &str = ".argosy-undelivered";
 /// keys. Clients cannot list or access it. It is outside the staging folder, whose objects may expire.
 pub const KEYS_FOLDER: &str = ".argosy-keys";
 
+/// The folder at the storage root in which a move notes the versions that its copies had at the old location.
+pub const MOVED_FOLDER: &str = ".argosy-moved";
+
 /// The empty file that marks a node's data directory. No storage opens a folder that has it.
 pub const DATA_DIR_MARKER: &str = ".argosy-node";
 
@@ -47,6 +50,7 @@ pub fn is_reserved(component: &[u8]) -> bool {
         || is_same_name(component, ARCHIVE_FOLDER.as_bytes())
         || is_same_name(component, REMOVED_FOLDER.as_bytes())
         || is_same_name(component, KEYS_FOLDER.as_bytes())
+        || is_same_name(component, MOVED_FOLDER.as_bytes())
         || component.starts_with(b".") && ContentName::parse(&fold_case(component)).is_some()
 }
 

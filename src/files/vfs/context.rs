@@ -112,8 +112,8 @@ pub(super) fn check_partner(view: &View, storage: &Name) -> Result<(), VfsError>
     Ok(())
 }
 
-/// Rejects `operation` if the mount has changed or been removed. Changes are also rejected if the storage has moved,
-/// because they would go to a location that is no longer reachable. The error names the `subject`.
+/// Rejects `operation` if the mount has changed or been removed. Changes are also rejected if the storage's location was
+/// edited, because they would go to a location that is no longer reachable. The error names the `subject`.
 pub(super) fn check_mounted(
     access: &Access,
     mounted: &MountedPath,
@@ -125,7 +125,10 @@ pub(super) fn check_mounted(
         super::storages::encryption::check_plain_upload(access.view(), &mounted.storage)?;
     }
     let storage = access.view().storages.get(&mounted.storage.name);
-    let is_in_place = storage.is_some_and(|storage| storage.spec.location() == mounted.storage.spec.location());
+    let moves = &access.view().operational.storage_moves;
+    // After a move, the backend leads to the new location.
+    let is_in_place = storage.is_some_and(|storage| storage.spec.location() == mounted.storage.spec.location())
+        || moves.has_moved_since(&mounted.storage.name, mounted.storage.revision);
     if (is_mounted(access, mounted) || is_being_moved(access, mounted)) && (is_in_place || operation == Operation::Read)
     {
         return Ok(());

@@ -146,12 +146,15 @@ pub struct VfsHooks {
 }
 
 struct Inner {
+    this: Weak<Self>,
     hooks: VfsHooks,
     view: ViewSource,
     clock: Clock,
     journal: Journal,
     backends: Backends,
     encryption: storages::encryption::Encryption,
+    gates: storages::moving::Gates,
+    manifests: storages::moving::Manifests,
     edits: edit::Edits,
     posix: Arc<Posix>,
     quotas: Arc<QuotaAccounting>,
@@ -226,7 +229,8 @@ impl Vfs {
         let records = Records::new(hooks.node.clone());
 
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new_cyclic(|this| Inner {
+                this: this.clone(),
                 hooks,
                 quotas: QuotaAccounting::new(view.clone(), clock.clone()),
                 view,
@@ -235,6 +239,8 @@ impl Vfs {
                 posix: Posix::new(environment.clone(), faults),
                 backends: Backends::new(environment),
                 encryption: Default::default(),
+                gates: Default::default(),
+                manifests: Default::default(),
                 edits: Default::default(),
                 tracked_files: Default::default(),
                 handle_limiter: HandleLimiter::from_rlimit(),
@@ -481,6 +487,9 @@ impl Vfs {
 
     async fn open_file(context: &OpContext, path: &VirtualPath, options: &OpenOptions) -> Result<OpenFile, VfsError> {
         context.admit().await?;
+        if options.write {
+            context.await_move(path, storages::moving::Work::Upload).await?;
+        }
         let mut context = context.clone();
         context.closing_tracking = options.write.then(Arc::default);
         let context = &context;

@@ -26,6 +26,7 @@ pub mod rotation;
 pub mod schedules;
 pub mod status;
 pub mod storage_files;
+pub mod storage_moves;
 pub mod stored_files;
 pub mod support;
 pub mod transfers;
@@ -58,6 +59,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         status::DECLARATIONS,
         support::DECLARATIONS,
         storage_files::DECLARATIONS,
+        storage_moves::DECLARATIONS,
         stored_files::DECLARATIONS,
         transfers::DECLARATIONS,
         usage::DECLARATIONS,

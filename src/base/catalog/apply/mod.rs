@@ -9,6 +9,7 @@ mod past_use;
 mod removals;
 mod revocations;
 mod shares;
+mod storage_moves;
 mod suspensions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -645,6 +646,7 @@ fn change_operational(
         ));
     }
 
+    storage_moves::follow(before, next, touched, &mut changes);
     changes.extend(suspensions::follow(before, next, touched, command.at));
 
     for operation in &command.transaction.operational {
@@ -658,6 +660,7 @@ fn change_operational(
         budgets::trim_as2_messages(next, &operation, &mut changes);
     }
 
+    storage_moves::check(next, touched, revision)?;
     Ok(changes)
 }
 

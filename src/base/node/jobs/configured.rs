@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use argosy_model::catalog::tables::operational::OperationalState;
 use argosy_model::catalog::{JobId, Kind, View};
 use argosy_model::ids::Name;
 
@@ -22,6 +23,11 @@ pub(super) struct Changes {
     pub jobs: BTreeSet<JobId>,
     /// Whether the other jobs may need different objects than before.
     pub has_edits: bool,
+}
+
+/// Iterates over the storages that are being moved.
+fn moving(state: &OperationalState) -> impl Iterator<Item = &Name> {
+    state.storage_moves.running().map(|(storage, _)| storage)
 }
 
 impl ConfiguredJobs {
@@ -49,6 +55,7 @@ impl ConfiguredJobs {
         let mut must_list = has_edits
             || !jobs.is_empty()
             || old.migrations != new.migrations
+            || !moving(old).eq(moving(new))
             || old.alerts.is_empty() != new.alerts.is_empty();
 
         for kind in Kind::ALL {

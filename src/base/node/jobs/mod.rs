@@ -54,8 +54,8 @@ pub trait Job: Send + Sync + 'static {
     /// The state of a job is deleted when its name is no longer listed. To keep the state of a disabled job, list it and
     /// wait in [`run`](Self::run).
     ///
-    /// It is called again only after a change to an object, a lease, a removal, a migration, the number of folders with
-    /// a quota, or whether there are alerts. Any other input must be added to `ConfiguredJobs::update`.
+    /// It is called again only after a change to an object, a lease, a removal, a migration, which storages are being moved,
+    /// the number of folders with a quota, or whether there are alerts. Any other input must be added to `ConfiguredJobs::update`.
     fn instances(&self, view: &View) -> Vec<Name>;
 
     /// Returns the objects that the job `name` works for. It runs on a node that can use the storages, scanners and

@@ -13,6 +13,7 @@ use argosy_storage::{Backend, Environment, Monitor, Observation};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
 
+use super::moving::MoveLayer;
 use crate::limits::CLEANUP_TIMEOUT;
 use crate::{CleanupStats, Inner, ProbeTarget, Vfs, VfsError};
 
@@ -28,8 +29,11 @@ pub(crate) struct Backends {
     by_name: RwLock<HashMap<Name, BuiltBackend>>,
 }
 
+#[derive(Clone)]
 struct BuiltBackend {
     storage: Arc<Object<Storage>>,
+    bare: Arc<dyn Backend>,
+    /// `bare`, behind the layer that lets it be moved.
     backend: Arc<dyn Backend>,
 }
 
@@ -53,8 +57,18 @@ impl Inner {
         }
     }
 
-    /// Returns the backend that holds the files of `storage`, which is rebuilt when its settings have changed.
+    /// Returns the backend that holds the files of `storage`.
     pub(crate) fn stored_backend(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
+        self.built_backend(storage).backend
+    }
+
+    /// Like [`stored_backend`](Self::stored_backend), for a move itself, which that would keep waiting.
+    pub(super) fn bare_backend(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
+        self.built_backend(storage).bare
+    }
+
+    /// Returns the backends of `storage`, which are rebuilt when its settings have changed.
+    fn built_backend(&self, storage: &Arc<Object<Storage>>) -> BuiltBackend {
         let guarded = self.guarded(storage);
         let storage = guarded.as_ref().unwrap_or(storage);
 
@@ -63,20 +77,25 @@ impl Inner {
                 Arc::ptr_eq(&built.storage, storage)
                     || built.storage.revision == storage.revision && built.storage.spec == storage.spec
             };
-            by_name
-                .get(&storage.name)
-                .filter(is_current)
-                .map(|built| built.backend.clone())
+            by_name.get(&storage.name).filter(is_current).cloned()
         };
 
-        if let Some(backend) = find(&self.backends.by_name.read()) {
-            return backend;
+        if let Some(built) = find(&self.backends.by_name.read()) {
+            return built;
         }
 
         let view = (self.view)();
         let mut by_name = self.backends.by_name.write();
-        let backend = find(&by_name)
-            .unwrap_or_else(|| self.build_backend(storage, &self.posix, self.backends.environment.clone()));
+        let built = find(&by_name).unwrap_or_else(|| {
+            let bare = self.build_backend(storage, &self.posix, self.backends.environment.clone());
+            let backend = if storage.spec.is_remote() {
+                bare.clone()
+            } else {
+                Arc::new(MoveLayer::new(self, storage, bare.clone()))
+            };
+            let storage = storage.clone();
+            BuiltBackend { storage, bare, backend }
+        });
         by_name.retain(|name, _| view.storages.get(name).is_some());
 
         // An operation that started before a change must not displace the newer backend.
@@ -84,16 +103,10 @@ impl Inner {
             .get(&storage.name)
             .is_none_or(|built| built.storage.revision <= storage.revision)
         {
-            by_name.insert(
-                storage.name.clone(),
-                BuiltBackend {
-                    storage: storage.clone(),
-                    backend: backend.clone(),
-                },
-            );
+            by_name.insert(storage.name.clone(), built.clone());
         }
 
-        backend
+        built
     }
 
     /// Returns a backend that shares no state with that of a saved storage, and whose failures are not reported.

@@ -4,6 +4,7 @@ pub(super) mod backends;
 pub mod coordination;
 pub(super) mod encryption;
 pub(super) mod health;
+pub mod moving;
 pub mod probe;
 pub mod staging_gc;
 pub mod standby;

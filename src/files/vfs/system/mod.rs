@@ -27,7 +27,7 @@ const FOLDER_MODE: u32 = 0o750;
 /// Maximum number of folders of one storage that the scans on a node open at the same time.
 const MAX_CONCURRENT_SCANS: usize = 16;
 /// The staging area of all jobs. No account has this key.
-const OWNER: &str = "/system";
+pub(crate) const OWNER: &str = "/system";
 
 /// A job's access to one storage. Paths are relative to the storage's root. Clones are cheap.
 #[derive(Clone)]

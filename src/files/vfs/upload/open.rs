@@ -46,6 +46,7 @@ impl Vfs {
     /// Answers the other nodes' questions about uploads.
     pub fn add_route(&self, router: &mut PeerRouter) {
         crate::record::table::add_route(router, &self.inner.records);
+        crate::storages::moving::add_route(router, self);
         router.add(OPEN_UPLOADS, self, |vfs, _, accounts| async move {
             Ok(vfs.inner.open_uploads.list(&accounts))
         });

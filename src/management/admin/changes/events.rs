@@ -14,6 +14,7 @@ use argosy_model::catalog::tables::migrations::MigrationOp;
 use argosy_model::catalog::tables::removals::FileRequest;
 use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::tables::storage_files::FilesOp;
+use argosy_model::catalog::tables::storage_moves::StorageMoveOp;
 use argosy_model::catalog::{
     Justification, Kind, Object, ObjectKey, OperationalOp, Outcome, Partner, Precondition, Spec, Transaction, View,
 };
@@ -306,6 +307,11 @@ pub(super) fn describe_operation(operation: &OperationalOp) -> Option<String> {
             };
             Some(format!("{action} the files of storage `{storage}`"))
         }
+        OperationalOp::StorageMove { storage, change } => match &**change {
+            StorageMoveOp::Start { target, to, .. } => Some(format!("move storage `{storage}` to `{target}` ({to})")),
+            StorageMoveOp::Cancel => Some(format!("cancel the move of storage `{storage}`")),
+            StorageMoveOp::Report { .. } | StorageMoveOp::Switch { .. } => None,
+        },
         OperationalOp::RunNow(job) => Some(format!("run job {job}")),
         OperationalOp::Resume => Some("resume jobs".to_owned()),
         OperationalOp::Handler { handler, change } => match change {

@@ -28,6 +28,7 @@ mod script;
 mod service;
 mod smtp_server;
 mod storage;
+mod storage_move;
 mod temporary_credential;
 mod tenant;
 pub mod totp;

@@ -77,6 +77,12 @@ pub enum StorageCommand {
         #[arg(long, value_name = "PATH", default_value = "/", requires = "write", value_parser = parse::folder)]
         folder: VirtualPath,
     },
+    /// Move the files of a storage to another folder or bucket, while it is in use
+    ///
+    /// Describe the new location with `argosy storage create`, and name that storage with --to. The files are copied and
+    /// verified in the background. At the switch, clients wait for some seconds, and the storage gets the new location under
+    /// its old name. The old files are kept. Without options, this shows the progress.
+    Move(super::storage_move::MoveArgs),
     /// Confirm after a restore that the files are back, or accept their loss
     ///
     /// A restored cluster is degraded while a storage has no file from before the restore. This ends that, and changes no file.
@@ -102,6 +108,7 @@ impl Run for StorageCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let (target, write, folder) = match self {
             Self::Encryption(command) => return command.run(context).await,
+            Self::Move(arguments) => return arguments.run(context).await,
             Self::ConfirmFiles(target) => {
                 let reply = context.call(ConfirmFiles { name: target.name }).await?;
                 return context.print("files confirmed", &reply.json);

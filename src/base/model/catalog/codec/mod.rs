@@ -87,7 +87,11 @@ pub fn feature_level(transaction: &Transaction) -> u32 {
     let expected = transaction.expected.iter().map(|(key, _)| key);
     let other_kinds = transaction.deletes.iter().chain(expected).map(|key| key.kind);
     let kinds = put_kinds.chain(other_kinds).map(|kind| kind.metadata().since);
-    fields.chain(kinds).max().unwrap_or_default()
+    let operations = transaction.operational.iter().map(|operation| match operation {
+        super::OperationalOp::StorageMove { .. } => 2,
+        _ => 0,
+    });
+    fields.chain(kinds).chain(operations).max().unwrap_or_default()
 }
 
 /// A command together with the proposer's encoding of each spec that it puts.

@@ -14,6 +14,7 @@ use super::limits::{
     MAX_TENANT_OBJECTS, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
 use super::tables::change_requests::RequestState;
+use super::tables::storage_moves::MoveRefusal;
 use super::{AdminRole, AuthorityKind, CredentialKind, JobId, Kind, ObjectKey, StoragePath};
 use crate::ids::Name;
 
@@ -267,6 +268,14 @@ pub enum Violation {
     #[error("the files of remote storage `{storage}` cannot be rewritten safely")]
     #[hint("create a new encrypted storage, and move them there with a transfer")]
     RemoteMigration { storage: Name },
+    #[error("cannot move storage `{0}`: {1}")]
+    #[hint(transparent)]
+    CannotMove(Name, MoveRefusal),
+    #[error(
+        "storage `{storage}` is being moved to `{target}`, so both must stay where they are, and nothing may use `{target}`"
+    )]
+    #[hint("wait for the move, or cancel it with `argosy storage move {storage} --cancel`")]
+    StorageMoving { storage: Name, target: Name },
     #[error(
         "backup schedule `{schedule}` would write to the encrypted storage `{storage}`, which cannot be read \
          without a backup"

@@ -159,7 +159,9 @@ impl Violation {
             Self::KeyNotDestroyed { key } => vec![Object(Kind::StorageKey, key)],
             Self::EncryptionDisabled { storage }
             | Self::RemoteMigration { storage }
+            | Self::CannotMove(storage, _)
             | Self::TenantStorage { storage } => vec![as_storage(storage)],
+            Self::StorageMoving { storage, target } => vec![as_storage(storage), as_storage(target)],
             Self::EncryptedLocation { storage, key } => vec![as_storage(storage), Object(Kind::StorageKey, key)],
             Self::EncryptedOverlap { storage, other } | Self::TenantSharesLogin { storage, other } => {
                 vec![as_storage(storage), as_storage(other)]

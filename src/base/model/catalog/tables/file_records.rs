@@ -329,6 +329,20 @@ impl FileRecords {
         }
     }
 
+    /// Forgets the versions of the content under its ID on `storage`, because copies take its place at `revision`.
+    pub fn forget_versions(&mut self, storage: &Name, revision: u64, changes: &mut Vec<Change>) {
+        for (id, record) in self.rows.clone().iter() {
+            if record.place.storage == *storage && record.stage.content().is_some() {
+                let record = FileRecord {
+                    version: None,
+                    revision,
+                    ..FileRecord::clone(record)
+                };
+                changes.push(self.insert(id.clone(), record));
+            }
+        }
+    }
+
     /// Loads a stored row. Returns `false` if it belongs to another table.
     pub fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
         if let Some(((), since)) = CompleteSince::decode(key, row)? {

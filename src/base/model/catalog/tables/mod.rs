@@ -24,6 +24,7 @@ pub mod removals;
 pub mod revocations;
 pub mod shares;
 pub mod storage_files;
+pub mod storage_moves;
 pub mod suspensions;
 mod table;
 pub mod totp_usage;

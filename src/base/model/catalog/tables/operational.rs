@@ -29,6 +29,7 @@ use super::removals::{Removal, RemovalDone};
 use super::revocations::Revocations;
 use super::shares::{ShareOp, Shares};
 use super::storage_files::{FilesOp, StorageFiles};
+use super::storage_moves::{StorageMoveOp, StorageMoves};
 use super::suspensions::Suspension;
 use super::totp_usage::{TotpOp, TotpUsage};
 use super::{Row, Table};
@@ -167,6 +168,8 @@ pub struct OperationalState {
     pub past_use: Table<PastUse>,
     /// Whether the files of each storage are backed up or missing.
     pub storage_files: Table<StorageFiles>,
+    /// The moves of whole storages.
+    pub storage_moves: StorageMoves,
     /// The share links.
     pub shares: Shares,
     /// The claims on keys of object stores.
@@ -243,6 +246,8 @@ pub enum OperationalOp {
     RemovalDone(RemovalDone),
     /// Records a backup of the files of a storage, or whether they are missing.
     Files { storage: Name, change: FilesOp },
+    /// Changes the move of a storage. It needs feature level 2.
+    StorageMove { storage: Name, change: Box<StorageMoveOp> },
     /// Creates, uses or revokes a share link.
     Share(ShareOp),
     /// Acquires or releases the claim on a key of an object store.
@@ -289,6 +294,7 @@ impl OperationalOp {
         match self {
             Self::Pause { .. } | Self::Share(ShareOp::Revoke(_)) | Self::RunNow(_) | Self::Files { .. } => false,
             Self::Handler { change, .. } => !matches!(change, HandlerOp::Retry(_) | HandlerOp::Discard(_)),
+            Self::StorageMove { change, .. } => **change != StorageMoveOp::Cancel,
             Self::Quota { change, .. } => !matches!(change, QuotaOp::Rescan),
             // While a storage is being encrypted, it serves plain files, which anyone may have put there.
             Self::Migration { change, .. } => {
@@ -306,6 +312,7 @@ impl OperationalOp {
             Self::Files { change, .. } => *change != FilesOp::Expect,
             Self::Handler { change, .. } => !matches!(change, HandlerOp::Advance(_)),
             Self::Migration { change, .. } => matches!(change, MigrationOp::Start(_)),
+            Self::StorageMove { change, .. } => matches!(**change, StorageMoveOp::Start { .. } | StorageMoveOp::Cancel),
             other => matches!(other, Self::Pause { .. } | Self::Resume | Self::RunNow(_)),
         }
     }
@@ -387,6 +394,7 @@ impl OperationalState {
             OperationalOp::Pause { reason } => {
                 let pause = self.pause.clone().unwrap_or_else(|| pause(reason));
                 changes.push(self.set_pause(Some(pause)));
+                self.storage_moves.end_pauses(revision, changes);
             }
             OperationalOp::Resume => changes.push(self.set_pause(None)),
             OperationalOp::Reset { reason, is_restore } => {
@@ -400,10 +408,17 @@ impl OperationalState {
                 self.journals.reset(changes);
                 self.shares.reset(at, changes);
                 self.file_records.reset(at, changes);
+                self.storage_moves.reset(revision, changes);
                 // The files have changed since these began.
                 changes.extend(self.moves.clone().keys().map(|id| self.moves.delete(id)));
             }
             OperationalOp::Files { storage, change } => changes.push(self.storage_files.apply(storage, *change, at)),
+            OperationalOp::StorageMove { storage, change } => {
+                self.storage_moves.apply(storage, change, revision, at, changes)?;
+                if matches!(**change, StorageMoveOp::Switch { .. }) {
+                    self.file_records.forget_versions(storage, revision, changes);
+                }
+            }
             OperationalOp::Journal { journal, change } => changes.push(self.journals.apply(journal, *change)),
             OperationalOp::Totp { name, id, change } => changes.push(self.totp.apply(name, *id, change)?),
             OperationalOp::Migration { storage, change } => {
@@ -474,6 +489,7 @@ impl OperationalState {
             || self.removals.restore(key, row)?
             || self.past_use.restore(key, row)?
             || self.storage_files.restore(key, row)?
+            || self.storage_moves.restore(key, row)?
             || self.migrations.restore(key, row)?
             || self.encrypted_since.restore(key, row)?
             || self.suspensions.restore(key, row)?

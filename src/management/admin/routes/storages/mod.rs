@@ -1,8 +1,9 @@
-//! The contents, archives, encryption and quotas of storages.
+//! The contents, archives, encryption, moves and quotas of storages.
 
 mod archive;
 mod encryption;
 mod file;
+mod moves;
 mod quota;
 pub(super) mod storage;
 
@@ -13,6 +14,7 @@ pub(super) fn routes() -> Vec<Route> {
         archive::routes,
         encryption::routes,
         file::routes,
+        moves::routes,
         quota::routes,
         storage::routes,
     ];

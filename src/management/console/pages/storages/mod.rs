@@ -1,6 +1,7 @@
 //! The page of a storage or a partner's server, and the dialog in which a form chooses a folder.
 
 mod connection_test;
+mod moves;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use argosy_api::encryption::{
     RestoreStorageKey, RotateStorageKey,
 };
 use argosy_api::status::{GetStatus, NodeStatus};
+use argosy_api::storage_moves::{GetStorageMove, StorageMoveStatus};
 use argosy_model::catalog::tables::migrations::MigrationMode;
 use argosy_model::catalog::{Account, GrantScope, Storage, StoragePath};
 
@@ -29,6 +31,7 @@ const MAX_SEARCH_REQUESTS: usize = 6;
 /// Returns the routes.
 pub fn routes() -> Router {
     connection_test::routes()
+        .merge(moves::routes())
         .route("/console/storages/{name}", get(show))
         .route("/console/storages/{name}/encryption", post(change_encryption))
         .route("/console/storage-keys/{name}/destroy", post(destroy_key))
@@ -62,6 +65,7 @@ struct StoragePage<'a> {
     storage: Typed<Storage>,
     usage: StorageUsage,
     encryption: Option<EncryptionStatus>,
+    moves: Option<StorageMoveStatus>,
     nodes: Vec<NodeStatus>,
     folder: Option<Folder>,
 }
@@ -100,7 +104,15 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
         None
     };
 
+    let moves = if storage.spec.is_remote() || ctx.is_limited() {
+        None
+    } else {
+        let name = storage.name.clone();
+        Some(ctx.call(GetStorageMove { name }).await?)
+    };
+
     render(&StoragePage {
+        moves,
         encryption,
         ctx: &ctx,
         storage,
