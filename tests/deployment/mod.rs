@@ -74,6 +74,12 @@ fn files_survive_the_loss_of_a_datacenter() {
 }
 
 #[test]
+#[ignore = "full: moves the folder of one machine to Garage on three"]
+fn pilot_grows_to_three_sites() {
+    run_scenario("grow.py");
+}
+
+#[test]
 #[ignore = "full: fills the disks of three Garage nodes, and needs Prometheus"]
 fn runbooks_bring_a_full_garage_back() {
     run_scenario("full_disks.py");

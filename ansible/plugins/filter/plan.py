@@ -269,7 +269,7 @@ def garage_members(survey, states):
         if state["has_blocks"] or (state["id"] and state["members"] is None):
             raise Refusal(f"{host} has data of Garage, but no Garage cluster responds; see `systemctl status garage`")
         if state["has_storage"]:
-            raise Refusal("the storage `replicated` exists, but no host has its data; mount /var/lib/garage")
+            raise Refusal("a storage on Garage exists, but no host has its data; mount /var/lib/garage")
     return {}
 
 

@@ -17,6 +17,8 @@ RPC_PORT = 3901
 MIN_VERSION = (2, 3)
 # The name of the storage in Argosy.
 STORAGE = "replicated"
+S3_PORT = 3900
+LOCATION = {"type": "s3", "endpoint": f"http://127.0.0.1:{S3_PORT}", "region": "garage", "bucket": "files"}
 # Time limit of one request, in seconds.
 REQUEST_TIMEOUT = 60
 
@@ -118,8 +120,10 @@ def wait_for_announcement(nodes):
 
 
 def storage():
-    """Returns the spec of the storage in Argosy, or None."""
-    return next((item["spec"] for item in node.query("storage", "list", "--local") if item["name"] == STORAGE), None)
+    """Returns the storage that the playbooks maintain, or None. One that was moved to Garage has kept its own name."""
+    storages = {item["name"]: item for item in node.query("storage", "list", "--local")}
+    moved = (item for item in storages.values() if LOCATION.items() <= item["spec"].items() and not item["spec"].get("prefix"))
+    return storages.get(STORAGE) or next(moved, None)
 
 
 def state(argosy_responds, address):

@@ -17,12 +17,11 @@ options:
   rotate: {description: Only replace the key and the token of each storage on this Garage., type: bool, default: false}
 """
 
-BUCKET = "files"
 # The name of the access key and of the admin tokens.
 KEY = "argosy"
 # The name of a key that a rotation will delete, even if it is interrupted and repeated.
 RETIRED_KEY = "retired by argosy"
-S3_PORT = 3900
+S3_PORT = garage.S3_PORT
 ADMIN_PORT = 3903
 # The limit of the field in Argosy.
 MAX_ADMIN_ENDPOINTS = 4
@@ -43,8 +42,12 @@ def has_bucket(spec):
     return any(spec["bucket"] in bucket["globalAliases"] for bucket in garage.api("ListBuckets"))
 
 
+def is_own(storage):
+    return storage == (garage.storage() or {"name": garage.STORAGE})["name"]
+
+
 def key_name(storage):
-    return KEY if storage == garage.STORAGE else f"{KEY} storage {storage}"
+    return KEY if is_own(storage) else f"{KEY} storage {storage}"
 
 
 def access_key(storage, spec):
@@ -64,7 +67,7 @@ def named_key(storage, spec):
     key_id = key_id or garage.api("CreateKey", {"name": name})["accessKeyId"]
     key = garage.api("GetKeyInfo", {"id": key_id, "showSecretKey": True})
     if not key["buckets"]:
-        rights = ["--read"] if spec.get("read_only") and storage != garage.STORAGE else ["--read", "--write"]
+        rights = ["--read"] if spec.get("read_only") and not is_own(storage) else ["--read", "--write"]
         node.run([garage.PROGRAM, "bucket", "allow", *rights, spec["bucket"], "--key", key_id])
     return key
 
@@ -160,9 +163,9 @@ def converge(module):
         with node.exclusive():
             return rotate(module)
 
-    spec = {"type": "s3", "endpoint": f"http://127.0.0.1:{S3_PORT}", "region": "garage", "bucket": BUCKET}
-    storages = {item["name"]: item for item in node.query("storage", "list", "--local")}
-    own = storages.pop(garage.STORAGE, {"name": garage.STORAGE, "spec": spec, "revision": 0})
+    spec = garage.LOCATION
+    own = garage.storage() or {"name": garage.STORAGE, "spec": spec, "revision": 0}
+    storages = {item["name"]: item for item in node.query("storage", "list", "--local") if item["name"] != own["name"]}
     if not spec.items() <= own["spec"].items():
         raise node.NodeError(f"the storage {garage.STORAGE} exists, but is not on this Garage; it was left unchanged")
     hosts = dict(open_hosts(module.params["addresses"])) if module.params["failover"] else {}

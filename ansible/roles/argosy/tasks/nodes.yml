@@ -38,6 +38,10 @@
         create: "{{ 'init' if inventory_hostname in argosy_plan.create and argosy_action == 'install' else omit }}"
       when: inventory_hostname in argosy_plan.create + argosy_plan.start
 
+    - name: Move the folder of the first node to Garage
+      ansible.builtin.import_tasks: move_storage.yml
+      when: argosy_storage_to_move is defined
+
     - name: Create join tokens
       argosy.cluster.join_tokens:
         names: "{{ argosy_plan.join }}"
