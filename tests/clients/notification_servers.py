@@ -124,6 +124,9 @@ def serve_http(context=None, handler=HookHandler):
 
 
 class MailHandler:
+    # How often a mail with "deferred" in its subject has been refused for the moment.
+    deferrals = 0
+
     async def auth_XOAUTH2(self, server, arguments):
         """Accepts a token whose file exists, and refuses any other in two steps, as Gmail does."""
         response = base64.b64decode(arguments[1]) if arguments[1:] else await server.challenge_auth("")
@@ -152,6 +155,9 @@ class MailHandler:
             html=message.get_body(("html", "plain")).get_content(),
             attachments={part.get_filename(): part.get_payload(decode=True).decode() for part in message.iter_attachments()},
         )
+        if "deferred" in message.get("subject", "") and MailHandler.deferrals < 2:
+            MailHandler.deferrals += 1
+            return "451 4.7.1 Try again later"
         return "250 OK"
 
 

@@ -24,8 +24,8 @@ fn file_is_attached_or_linked_and_reaches_all_recipients_or_none() {
         {"mail": mail, "include": ["*.csv"]},
         {"mail": {"to": [to[0], "unknown@example.org"]}, "include": ["*.txt"]},
     ]);
-    let spec =
-        json!({"source": {"storage": "files", "path": "/reports"}, "destinations": destinations, "after": "archive"});
+    let source = json!({"storage": "files", "path": "/reports"});
+    let spec = json!({"source": source, "destinations": destinations, "after": "archive", "retry": {"delay": "1s"}});
     fixture
         .cluster
         .api(0)
@@ -58,14 +58,19 @@ fn file_is_attached_or_linked_and_reaches_all_recipients_or_none() {
     await_listed(&fixture, "delivered", "small.csv");
 
     let content = "more than sixteen bytes";
-    send(&fixture, "large.csv", content);
-    let message = fixture.servers.expect("recipients");
+    send(&fixture, "deferred.csv", content);
+    let [first, second, message] = [(); 3].map(|()| fixture.servers.expect("recipients"));
     assert_eq!(message["attachments"], json!({}));
+    assert_eq!(
+        [&first["body"], &second["body"]],
+        [&message["body"]; 2],
+        "each attempt has the same link"
+    );
 
     let body = message["body"].as_str().unwrap();
     let token = body.split_once("/s/").unwrap().1.split_whitespace().next().unwrap();
     let url = format!("http://{}/s/{token}", fixture.cluster.nodes[0].socket_addr(port));
     let (status, text) = curl_response(&["-X", "POST", &url]);
     assert!(status == 200 && text.ends_with(content), "{text}");
-    await_listed(&fixture, "collected,delivered", "large.csv");
+    await_listed(&fixture, "collected,delivered", "deferred.csv");
 }

@@ -1,8 +1,10 @@
 //! Mailboxes as a destination.
 //!
 //! A mail cannot be taken back or looked up, so it is like a file that is written under its final name. A large file is
-//! stored for its link before that, which can be repeated.
+//! stored for its link before that, which can be repeated. The token of the link is derived from the ID of the mail, so that
+//! every attempt finds the same link without a secret in the record.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,21 +17,25 @@ use argosy_model::catalog::tables::shares::{
 };
 use argosy_model::catalog::{
     Account, MailDestination, Object, Operation, OperationalOp, OverwriteRule, StoragePath, Transaction,
-    TransferDestination, inherit,
+    TransferDestination, View, inherit,
 };
+use argosy_model::clock::UnixMillis;
 use argosy_model::endpoints::{web_service, web_url};
+use argosy_model::identity::AccountId;
+use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
-use argosy_util::crypto::{random, sha256};
+use argosy_storage::PrefixHash;
+use argosy_util::crypto::sha256;
 use argosy_util::error::Message;
 use argosy_util::text::{format_size, visible};
-use argosy_vfs::Endpoint;
+use argosy_vfs::{Endpoint, VfsError};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::TryStreamExt;
 
 use super::Attempt;
-use crate::copy::Content;
+use crate::copy::{Content, hash_prefix};
 use crate::endpoint::{Destination, Handle};
 use crate::engine::TransferRun;
 use crate::engine::config::Route;
@@ -42,8 +48,24 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a link is valid, unless its account allows less.
 const LINK_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// Maximum number of links for one mail. It needs another only when the last was revoked or is about to expire.
+const MAX_LINKS: u32 = 1000;
+
+fn link_failure(reason: impl Display) -> Fault {
+    Fault::new(FaultKind::Failed, format!("failed to create the link: {reason}"))
+}
+
+/// The link that a mail is to have.
+struct Link {
+    id: Name,
+    token: String,
+    /// Set if an earlier attempt has created it.
+    expires_at: Option<UnixMillis>,
+}
+
 /// The folder that has only the file of one link.
 struct LinkFolder {
+    mail_id: String,
     owner: Arc<Object<Account>>,
     /// As the owner sees it.
     path: VirtualPath,
@@ -97,6 +119,7 @@ impl LinkFolder {
         let endpoint = endpoint.ok_or_else(|| Fault::new(FaultKind::Permanent, reason))?;
 
         Ok(Self {
+            mail_id: id.to_owned(),
             owner,
             path,
             location,
@@ -105,32 +128,111 @@ impl LinkFolder {
         })
     }
 
-    /// Creates the link to the file `name`, and returns the paragraph that has it.
-    async fn share(self, node: &NodeHandle, name: &[u8], recipients: &[String]) -> Result<String, Fault> {
-        let failed = |reason: String| Fault::new(FaultKind::Failed, format!("failed to create the link: {reason}"));
-        let file_in = |folder: &VirtualPath| folder.join(name).map_err(|error| failed(error.to_string()));
-        let path = file_in(&self.path)?;
-        let location = StoragePath::new(&self.location.storage, &file_in(&self.location.path)?);
+    fn lifetime(&self, view: &View) -> Duration {
+        LINK_LIFETIME.min(SharePolicy::of(view, &self.owner.spec).max_lifetime.0)
+    }
 
-        let found = self.endpoint.caller().attributes(&location.path).await;
-        let found = found.map_err(|error| failed(error.to_string()))?;
-        let file = SharedFile {
-            path: path.clone(),
+    fn location_of(&self, name: &[u8]) -> Result<StoragePath, Fault> {
+        let path = self.location.path.join(name).map_err(link_failure)?;
+        Ok(StoragePath::new(&self.location.storage, &path))
+    }
+
+    /// Returns the stored file `name` as a link has it, or `None` if there is none.
+    async fn shared_file(&self, name: &[u8]) -> Result<Option<SharedFile>, Fault> {
+        let found = match self.endpoint.caller().attributes(&self.location_of(name)?.path).await {
+            Err(VfsError::NotFound) => return Ok(None),
+            found => found.map_err(link_failure)?,
+        };
+
+        Ok(Some(SharedFile {
+            path: self.path.join(name).map_err(link_failure)?,
             version: SharedVersion {
                 tag: found.version_tag,
                 size: found.size,
                 modified: found.modified,
             },
             downloaded_at: None,
+        }))
+    }
+
+    /// Returns the link of an earlier attempt if it leads to `file` and has half of its time left, and otherwise a new one.
+    fn link(&self, node: &NodeHandle, file: Option<&SharedFile>) -> Result<Link, Fault> {
+        let view = node.view();
+        let shares = &view.operational.shares;
+        let owner = AccountId::from(self.owner.name.clone());
+        let needed_until = node.clock.now() + self.lifetime(&view) / 2;
+
+        let is_usable = |share: &Share| {
+            let is_file =
+                |own: &SharedFile| file.is_some_and(|file| file.path == own.path && file.version == own.version);
+            share.account == self.owner.name
+                && share.expires_at > needed_until
+                && share.target.files().iter().any(is_file)
         };
 
-        let token = URL_SAFE_NO_PAD.encode(random::<24>().map_err(|error| failed(error.to_string()))?);
-        let token_hash = sha256(token.as_bytes());
+        for number in 0..MAX_LINKS {
+            let secret = node.derive(format!("mailed link {} {number}", self.mail_id).as_bytes());
+            let secret = secret.ok_or_else(|| link_failure("this node does not have the cluster's key"))?;
+            let token = URL_SAFE_NO_PAD.encode(&secret[..24]);
+            let id = Share::id_of(&sha256(token.as_bytes())).ok_or_else(|| link_failure("its ID is invalid"))?;
+
+            let expires_at = match shares.all().get(&id) {
+                Some(share) if is_usable(share) => Some(share.expires_at),
+                None if shares.ended_of(&owner).all(|ended| ended.share.id != id) => None,
+                _ => continue,
+            };
+            return Ok(Link { id, token, expires_at });
+        }
+
+        Err(link_failure("the mail has had too many"))
+    }
+
+    /// Returns the size and the hash of the file `name`, if an earlier attempt has stored it and created its link.
+    async fn linked_content(&self, node: &NodeHandle, name: &[u8]) -> Result<Option<PrefixHash>, Fault> {
+        let file = self.shared_file(name).await?;
+        if self.link(node, file.as_ref())?.expires_at.is_none() {
+            return Ok(None);
+        }
+
+        let chunks = self.endpoint.read(&self.location_of(name)?.path, 0).await;
+        let hash = hash_prefix(chunks.map_err(link_failure)?, u64::MAX).await;
+        hash.map(Some).map_err(link_failure)
+    }
+
+    /// Returns the paragraph with the link to the file `name`, which is created unless it exists.
+    async fn share(&self, node: &NodeHandle, name: &[u8], recipients: &[String]) -> Result<String, Fault> {
+        let file = self.shared_file(name).await?;
+        let file = file.ok_or_else(|| link_failure("its file has been removed"))?;
+
+        let link = self.link(node, Some(&file))?;
+        let expires_at = match link.expires_at {
+            Some(time) => time,
+            None => self.create(node, &link, file, recipients).await?,
+        };
+
+        let deadline = format_time(expires_at);
+        Ok(format!(
+            "Download it by {deadline}:\n\n{}/s/{}",
+            self.origin, link.token
+        ))
+    }
+
+    /// Commits `link`, and returns when it expires.
+    async fn create(
+        &self,
+        node: &NodeHandle,
+        link: &Link,
+        file: SharedFile,
+        recipients: &[String],
+    ) -> Result<UnixMillis, Fault> {
+        let path = file.path.clone();
+        let location = self.location_of(path.file_name().unwrap_or_default())?;
+        let token_hash = sha256(link.token.as_bytes());
 
         let now = node.clock.now();
-        let expires_at = now + LINK_LIFETIME.min(SharePolicy::of(&node.view(), &self.owner.spec).max_lifetime.0);
+        let expires_at = now + self.lifetime(&node.view());
         let share = Share {
-            id: Share::id_of(&token_hash).ok_or_else(|| failed("its ID is invalid".to_owned()))?,
+            id: link.id.clone(),
             token_hash,
             account: self.owner.name.clone(),
             external: None,
@@ -155,13 +257,7 @@ impl LinkFolder {
             ..Transaction::default()
         };
         let committed = node.propose(transaction).at_lower_bound().commit(COMMIT_TIMEOUT).await;
-        committed.map_err(|error| failed(error.to_string()))?;
-
-        Ok(format!(
-            "Download it by {}:\n\n{}/s/{token}",
-            format_time(expires_at),
-            self.origin
-        ))
+        committed.map(|_| expires_at).map_err(link_failure)
     }
 }
 
@@ -182,6 +278,11 @@ fn fault(error: SendError, recipients: &[String]) -> Fault {
 }
 
 impl Attempt<'_> {
+    fn mailer(&self) -> Result<&NodeHandle, Fault> {
+        let node = self.run.node.mailer.as_ref();
+        node.ok_or_else(|| Fault::new(FaultKind::Outage, "this node cannot send mail"))
+    }
+
     /// Returns the handle of the mail with the file of this number. One that was stored for a link has its hash.
     pub(super) async fn reserve_mail(
         &self,
@@ -200,13 +301,20 @@ impl Attempt<'_> {
             return Ok(handle);
         }
 
+        let name = handle.path.file_name().unwrap_or_default();
+        let folder = LinkFolder::of(self.run, mail, &id)?;
+        if let Some(hash) = folder.linked_content(self.mailer()?, name).await? {
+            handle.size = hash.length();
+            handle.sha256 = Some(hash.finish());
+            return Ok(handle);
+        }
+
+        let path = folder.location_of(name)?.path;
         let LinkFolder {
             location: folder,
             endpoint,
             ..
-        } = LinkFolder::of(self.run, mail, &id)?;
-        let path = folder.path.join(handle.path.file_name().unwrap_or_default());
-        let path = path.map_err(|error| Fault::new(FaultKind::Permanent, error))?;
+        } = folder;
         let spec = TransferDestination {
             overwrite: OverwriteRule::Replace,
             ..TransferDestination::new(folder.storage.into(), folder.path)
@@ -238,8 +346,7 @@ impl Attempt<'_> {
         handle: &Handle,
         content: &Content,
     ) -> Result<Handle, Fault> {
-        let node = self.run.node.mailer.as_ref();
-        let node = node.ok_or_else(|| Fault::new(FaultKind::Outage, "this node cannot send mail"))?;
+        let node = self.mailer()?;
         if let Some(tenant) = self.config.spec.tenant.as_deref()
             && !(tenants::delay(tenant, Instant::now()).is_zero()
                 && tenants::admit(tenant, mail.to.len(), Instant::now()))
