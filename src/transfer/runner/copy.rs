@@ -19,6 +19,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::endpoint::StoredFile;
@@ -131,6 +132,35 @@ impl Content {
         stream::once(chunks).try_flatten().boxed()
     }
 
+    /// Passes the content to `read` on a thread that may block. Only as much is fetched as `read` asks for, and one chunk more.
+    ///
+    /// # Errors
+    /// Fails if the content cannot be read, whatever `read` has made of that.
+    pub(crate) async fn read_blocking<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&mut dyn io::Read) -> T + Send + 'static,
+    ) -> Result<T, Fault> {
+        let (sender, chunks) = mpsc::channel(1);
+        let mut reader = ChunkReader {
+            chunks,
+            current: Bytes::new(),
+        };
+
+        let feed = async move {
+            let mut chunks = self.stream();
+            while let Ok(room) = sender.reserve().await
+                && let Some(chunk) = chunks.try_next().await?
+            {
+                room.send(chunk);
+            }
+            Ok::<_, Fault>(())
+        };
+
+        let (fed, result) = tokio::join!(feed, blocking(move || read(&mut reader)));
+        fed?;
+        result.map_err(|error| Fault::new(FaultKind::Failed, error.to_string()))
+    }
+
     pub(crate) fn file(&self) -> Option<&StoredFile> {
         match &self.origin {
             Origin::Stored(file) => Some(file),
@@ -234,6 +264,27 @@ impl Content {
             hash: sha256.is_none().then(|| Hasher::new(hash)),
             sha256: sha256.unwrap_or_default(),
         })
+    }
+}
+
+/// Reads what another task sends, and blocks meanwhile.
+struct ChunkReader {
+    chunks: mpsc::Receiver<Bytes>,
+    current: Bytes,
+}
+
+impl io::Read for ChunkReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.current.is_empty() {
+            let Some(chunk) = self.chunks.blocking_recv() else {
+                return Ok(0);
+            };
+            self.current = chunk;
+        }
+
+        let data = self.current.split_to(buffer.len().min(self.current.len()));
+        buffer[..data.len()].copy_from_slice(&data);
+        Ok(data.len())
     }
 }
 

@@ -2,10 +2,15 @@
 //!
 //! Each interchange must end with its own trailer. Otherwise one that was cut short could hide the header of the next.
 
+use super::text::Text;
 use super::{Keys, RoutingError, comparable};
 
 /// Maximum number of bytes of a header or a trailer.
 const MAX_ENVELOPE_BYTES: usize = 1024;
+/// Number of bytes that are examined together. They have room for a header with any usual padding.
+const WINDOW_BYTES: usize = 16 * MAX_ENVELOPE_BYTES;
+/// The length of what [`contains_header`] looks for.
+const HEADER_START_BYTES: usize = 7;
 /// The number of elements in an `ISA` segment.
 const ISA_ELEMENTS: usize = 16;
 
@@ -87,21 +92,53 @@ fn take_terminator(text: &mut &str) -> Option<char> {
 }
 
 impl Syntax {
-    /// Removes the next segment from `text`, and returns it without its terminator.
-    fn take_segment<'a>(self, text: &mut &'a str) -> &'a str {
-        let whole = *text;
-        let mut is_released = false;
-
-        for (index, character) in whole.char_indices() {
-            if character == self.terminator && !is_released {
-                *text = &whole[index + character.len_utf8()..];
-                return &whole[..index];
+    /// Returns the position of the first terminator in `text`. `is_released` continues from the text before it.
+    fn find_terminator(self, text: &str, is_released: &mut bool) -> Option<usize> {
+        for (index, character) in text.char_indices() {
+            if character == self.terminator && !*is_released {
+                return Some(index);
             }
             if !is_line_break(character) {
-                is_released = !is_released && Some(character) == self.release;
+                *is_released = !*is_released && Some(character) == self.release;
             }
         }
-        std::mem::take(text)
+        None
+    }
+
+    /// Removes the next segment from `text`, and returns it without its terminator.
+    fn take_segment<'a>(self, text: &mut &'a str) -> &'a str {
+        let Some(end) = self.find_terminator(text, &mut false) else {
+            return std::mem::take(text);
+        };
+
+        let (segment, rest) = text.split_at(end);
+        *text = &rest[self.terminator.len_utf8()..];
+        segment
+    }
+
+    /// Removes a segment of any length from `text`. Fails if a header begins within it.
+    fn skip_segment(self, text: &mut Text<'_>) -> Result<(), RoutingError> {
+        let mut is_released = false;
+
+        loop {
+            // The end of a window is examined again with the next, because a header may begin there.
+            let window = text.peek(WINDOW_BYTES);
+            let is_last = window.len() < WINDOW_BYTES;
+            let overlap = if is_last { 0 } else { HEADER_START_BYTES };
+            let length = window.floor_char_boundary(window.len() - overlap);
+
+            let end = self.find_terminator(&window[..length], &mut is_released);
+            if contains_header(&window[..end.unwrap_or(window.len())]) {
+                return Err(malformed(
+                    "an interchange begins within another, which may be cut short",
+                ));
+            }
+
+            text.consume(end.map_or(length, |end| end + self.terminator.len_utf8()));
+            if end.is_some() || is_last {
+                return Ok(());
+            }
+        }
     }
 
     /// Returns the components of each element of a header or a trailer, beginning with its tag.
@@ -194,45 +231,49 @@ impl Header {
     }
 
     /// Removes the rest of the interchange from `text`.
-    fn take_body(&self, text: &mut &str) -> Result<(), RoutingError> {
+    fn take_body(&self, text: &mut Text<'_>) -> Result<(), RoutingError> {
         loop {
-            *text = text.trim_start_matches(is_filler);
-            if text.is_empty() || starts_interchange(text) {
+            text.skip_while(is_filler);
+            let mut window = text.peek(WINDOW_BYTES);
+            if window.is_empty() || starts_interchange(window) {
                 return Err(malformed("an interchange has no trailer, and may be cut short"));
             }
 
-            let segment = self.syntax.take_segment(text);
-            if contains_header(segment) {
-                return Err(malformed(
-                    "an interchange begins within another, which may be cut short",
-                ));
-            } else if !has_tag(segment, self.trailer) {
-                continue;
-            }
+            let is_trailer = has_tag(window, self.trailer);
+            let trailer = is_trailer.then(|| self.syntax.split(self.syntax.take_segment(&mut window)));
+            self.syntax.skip_segment(text)?;
 
-            return match self.syntax.split(segment).as_deref() {
-                Some([_, _, reference]) if comparable(&reference.concat()) == comparable(&self.reference) => Ok(()),
-                _ => Err(malformed("a trailer does not have the control number of its header")),
-            };
+            match trailer.as_ref().map(Option::as_deref) {
+                None => {}
+                Some(Some([_, _, reference])) if comparable(&reference.concat()) == comparable(&self.reference) => {
+                    return Ok(());
+                }
+                Some(_) => return Err(malformed("a trailer does not have the control number of its header")),
+            }
         }
     }
 }
 
 /// Adds the receiver of each interchange in `text`.
-pub(super) fn read(mut text: &str, keys: &mut Keys) -> Result<(), RoutingError> {
-    while !text.is_empty() {
-        let header = if !starts_interchange(text) {
+pub(super) fn read(text: &mut Text<'_>, keys: &mut Keys) -> Result<(), RoutingError> {
+    loop {
+        let window = text.peek(WINDOW_BYTES);
+        let mut rest = window;
+        let header = if window.is_empty() {
+            return Ok(());
+        } else if !starts_interchange(window) {
             return Err(malformed("other text follows an interchange"));
-        } else if has_tag(text, "ISA") {
-            Header::take_x12(&mut text)
+        } else if has_tag(window, "ISA") {
+            Header::take_x12(&mut rest)
         } else {
-            Header::take_edifact(&mut text)
+            Header::take_edifact(&mut rest)
         };
         let header = header.ok_or_else(|| malformed("the header of an interchange is incomplete"))?;
+        let length = window.len() - rest.len();
+        text.consume(length);
 
         keys.add(&header.qualifier, &header.receiver, "the header of its interchange")?;
-        header.take_body(&mut text)?;
-        text = text.trim_start_matches(is_filler);
+        header.take_body(text)?;
+        text.skip_while(is_filler);
     }
-    Ok(())
 }

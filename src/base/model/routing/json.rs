@@ -1,15 +1,57 @@
 //! Reads keys from a field of a JSON document, without building the document in memory.
 
+use std::cell::Cell;
 use std::fmt;
+use std::io::{self, Read};
 
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use super::{Keys, RoutingError};
+use super::text::Text;
+use super::{Keys, MAX_TOKEN_BYTES, RoutingError};
+
+/// What the parser reads. It fails before the parser would keep too much in memory.
+struct Input<'a, 't> {
+    text: &'a mut Text<'t>,
+    /// Whether the parser passes over a value. It then keeps no text, and one byte for each level.
+    is_skipping: &'a Cell<bool>,
+    depth: usize,
+    /// The length of the string so far, within one.
+    string_bytes: Option<usize>,
+    is_escaped: bool,
+}
+
+impl Read for Input<'_, '_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (Some(target), Some(&byte)) = (buffer.first_mut(), self.text.bytes(1).first()) else {
+            return Ok(0);
+        };
+        *target = byte;
+        self.text.consume(1);
+
+        match (self.string_bytes, byte) {
+            (Some(_), b'"') if !self.is_escaped => self.string_bytes = None,
+            (Some(length), _) => self.string_bytes = Some(length + usize::from(!self.is_skipping.get())),
+            (None, b'"') => self.string_bytes = Some(0),
+            (None, b'[' | b'{') => self.depth += 1,
+            (None, b']' | b'}') => self.depth = self.depth.saturating_sub(1),
+            (None, _) => {}
+        }
+        self.is_escaped = byte == b'\\' && !self.is_escaped;
+
+        if self.depth.max(self.string_bytes.unwrap_or(0)) > MAX_TOKEN_BYTES {
+            return Err(io::Error::other(
+                "a name or a key is too long, or values are nested too deeply",
+            ));
+        }
+        Ok(1)
+    }
+}
 
 /// The results of a search.
 struct Found<'a> {
     keys: &'a mut Keys,
     place: String,
+    is_skipping: &'a Cell<bool>,
     is_found: bool,
     error: Option<RoutingError>,
 }
@@ -29,13 +71,15 @@ impl<'k> Search<'_, 'k> {
     }
 
     /// Adds `value` as a key. One that stands where the path continues means that its part of the file has none.
-    fn add(self, value: &str) {
+    fn add<E: Error>(self, value: &str) -> Result<(), E> {
         let value = if self.path.is_empty() { value } else { "" };
         self.found.is_found = true;
 
-        if self.found.error.is_none() {
-            self.found.error = self.found.keys.add("", value, &self.found.place).err();
-        }
+        self.found.keys.add("", value, &self.found.place).map_err(|error| {
+            let stop = E::custom(&error);
+            self.found.error = Some(error);
+            stop
+        })
     }
 }
 
@@ -55,8 +99,7 @@ impl<'de> Visitor<'de> for Search<'_, '_> {
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
-        self.add(value);
-        Ok(())
+        self.add(value)
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
@@ -84,21 +127,22 @@ impl<'de> Visitor<'de> for Search<'_, '_> {
                 has_field = true;
                 fields.next_value_seed(self.within(rest))?;
             } else {
+                self.found.is_skipping.set(true);
                 fields.next_value::<IgnoredAny>()?;
+                self.found.is_skipping.set(false);
             }
         }
 
-        if !has_field {
-            self.add("");
-        }
-        Ok(())
+        if has_field { Ok(()) } else { self.add("") }
     }
 }
 
 /// Adds the values in `document` at `place`, which is a path such as `buyer.id`.
-pub(super) fn read(document: &str, place: &str, keys: &mut Keys) -> Result<(), RoutingError> {
+pub(super) fn read(document: &mut Text<'_>, place: &str, keys: &mut Keys) -> Result<(), RoutingError> {
+    let is_skipping = &Cell::new(false);
     let mut found = Found {
         keys,
+        is_skipping,
         place: format!("`{place}`"),
         is_found: false,
         error: None,
@@ -108,16 +152,22 @@ pub(super) fn read(document: &str, place: &str, keys: &mut Keys) -> Result<(), R
         found: &mut found,
     };
 
-    let mut deserializer = serde_json::Deserializer::from_str(document);
+    let mut deserializer = serde_json::Deserializer::from_reader(Input {
+        text: document,
+        is_skipping,
+        depth: 0,
+        string_bytes: None,
+        is_escaped: false,
+    });
     let parsed = search.deserialize(&mut deserializer).and_then(|()| deserializer.end());
-    parsed.map_err(|error| RoutingError::Malformed {
-        format: "JSON",
-        reason: error.to_string(),
-    })?;
 
-    match found.error {
-        Some(error) => Err(error),
-        None if found.is_found => Ok(()),
-        None => Err(RoutingError::Missing(found.place)),
+    match (found.error, parsed) {
+        (Some(error), _) => Err(error),
+        (None, Err(error)) => Err(RoutingError::Malformed {
+            format: "JSON",
+            reason: error.to_string(),
+        }),
+        (None, Ok(())) if found.is_found => Ok(()),
+        (None, Ok(())) => Err(RoutingError::Missing(found.place)),
     }
 }

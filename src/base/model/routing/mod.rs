@@ -1,30 +1,38 @@
 //! Finds the partner for whom a file is meant.
+//!
+//! A second receiver can be anywhere in a file. So its content is read to the end, in one pass and with bounded memory,
+//! unless it turns out earlier that the file goes to nobody.
 
 mod edi;
 mod json;
 mod partners;
 #[cfg(test)]
 mod tests;
+mod text;
 mod xml;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::io::Read;
+use std::sync::Arc;
 
 use argosy_util::error::explained;
-use encoding_rs::UTF_8;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{NameTemplate, NameValues, PartnerKey, Pattern, StoragePath};
+use self::text::Text;
+use crate::catalog::{NameTemplate, NameValues, PartnerKey, Pattern, StoragePath, View};
 use crate::ids::Name;
 
-/// Maximum size of a file whose content has the key. All of it is read, because a second receiver can be anywhere.
-pub const MAX_ROUTED_BYTES: u64 = 32 << 20;
 /// Maximum number of characters of an identifier.
 pub const MAX_IDENTIFIER_CHARS: usize = 100;
 /// Maximum number of partners of a group to which a file is delivered.
 pub const MAX_GROUP_PARTNERS: usize = 1000;
 /// Maximum number of different keys in one file.
 const MAX_KEYS: usize = 100;
+/// Maximum number of bytes that must be in memory together, such as an XML tag or the name of a JSON field.
+const MAX_TOKEN_BYTES: usize = 32 << 20;
+/// Number of bytes at the start of a file's text that show its format.
+const FORMAT_BYTES: usize = 1024;
 
 /// Why a file is delivered to no partner.
 #[explained]
@@ -43,9 +51,9 @@ pub enum RoutingError {
     #[error("the key cannot be read, because the file is not valid {format}: {reason}")]
     #[hint("have its sender correct it")]
     Malformed { format: &'static str, reason: String },
-    #[error("the key is not read from a file of more than {} MiB", MAX_ROUTED_BYTES >> 20)]
-    #[hint("take the key from the file's name")]
-    TooLarge,
+    #[error("the file cannot be read: {0}")]
+    #[hint("retry it")]
+    Io(String),
     #[error("the file has more than {MAX_KEYS} keys, or one of more than {MAX_IDENTIFIER_CHARS} characters")]
     #[hint("check the destination's `partner_key`")]
     Implausible,
@@ -105,10 +113,22 @@ impl fmt::Display for Key {
 }
 
 /// The different keys of one file.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Keys(BTreeSet<Key>);
+#[derive(Default)]
+pub struct Keys {
+    found: BTreeSet<Key>,
+    /// The view and the tenant whose partners the keys name, if they are known while the file is read.
+    scope: Option<(Arc<View>, Option<Name>)>,
+}
 
 impl Keys {
+    /// Returns an empty set that refuses a key as soon as it names a second partner of `tenant`.
+    pub fn within(view: Arc<View>, tenant: Option<&Name>) -> Self {
+        Self {
+            found: BTreeSet::new(),
+            scope: Some((view, tenant.cloned())),
+        }
+    }
+
     /// Adds the key `id`, which was found in `place`.
     ///
     /// # Errors
@@ -128,12 +148,19 @@ impl Keys {
             return Err(RoutingError::Unreadable);
         }
 
-        self.0.insert(Key {
+        let is_new = self.found.insert(Key {
             qualifier: (!qualifier.is_empty()).then(|| qualifier.to_owned()),
             id: id.to_owned(),
         });
-        if self.0.len() > MAX_KEYS {
+        if self.found.len() > MAX_KEYS {
             return Err(RoutingError::Implausible);
+        }
+
+        if is_new
+            && let Some((view, tenant)) = &self.scope
+            && let Err(error @ RoutingError::Ambiguous(..)) = self.partner(view, tenant.as_ref())
+        {
+            return Err(error);
         }
         Ok(())
     }
@@ -154,19 +181,29 @@ impl Keys {
     }
 
     /// Adds the keys in `content`, of which there must be one.
-    pub fn read(&mut self, rule: &PartnerKey, content: &[u8]) -> Result<(), RoutingError> {
-        let (text, ..) = xml::declared_encoding(content).unwrap_or(UTF_8).decode(content);
-        let text = text.trim_start();
+    pub fn read(&mut self, rule: &PartnerKey, content: &mut dyn Read) -> Result<(), RoutingError> {
+        let mut text = Text::new(content);
+        let result = self.read_text(rule, &mut text);
 
-        if text.starts_with('<') {
+        match text.into_error() {
+            Some(error) => Err(RoutingError::Io(error.to_string())),
+            None => result,
+        }
+    }
+
+    fn read_text(&mut self, rule: &PartnerKey, text: &mut Text<'_>) -> Result<(), RoutingError> {
+        text.skip_while(char::is_whitespace);
+        let start = text.peek(FORMAT_BYTES);
+
+        if start.starts_with('<') {
             xml::read(text, rule.xml.as_deref().ok_or(RoutingError::OtherFormat("XML"))?, self)
-        } else if text.starts_with(['{', '[']) {
+        } else if start.starts_with(['{', '[']) {
             json::read(
                 text,
                 rule.json.as_deref().ok_or(RoutingError::OtherFormat("JSON"))?,
                 self,
             )
-        } else if !edi::starts_interchange(text) {
+        } else if !edi::starts_interchange(start) {
             Err(RoutingError::UnknownFormat)
         } else if rule.edi {
             edi::read(text, self)

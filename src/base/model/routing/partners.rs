@@ -21,11 +21,11 @@ impl Key {
 impl Keys {
     /// Returns the one partner of `tenant` that all keys name.
     pub fn partner<'a>(&self, view: &'a View, tenant: Option<&Name>) -> Result<&'a Object<Partner>, RoutingError> {
-        let first = self.0.first();
+        let first = self.found.first();
         let first = first.ok_or_else(|| RoutingError::Missing("what its steps yield".to_owned()))?;
         let partner = first.partner(view, tenant)?;
 
-        for key in &self.0 {
+        for key in &self.found {
             if key.partner(view, tenant)?.id != partner.id {
                 return Err(RoutingError::Ambiguous(first.clone().into(), key.clone().into()));
             }

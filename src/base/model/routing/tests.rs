@@ -2,6 +2,8 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
+use crate::catalog::testing::object;
+use crate::catalog::{ObjectId, Partner};
 
 fn rule() -> PartnerKey {
     PartnerKey::parse("edi,xml=cac:Buyer/ID,json=buyer.id").unwrap()
@@ -9,8 +11,8 @@ fn rule() -> PartnerKey {
 
 fn read_with(rule: &PartnerKey, content: impl AsRef<[u8]>) -> Result<Vec<String>, RoutingError> {
     let mut keys = Keys::default();
-    keys.read(rule, content.as_ref())?;
-    Ok(keys.0.iter().map(Key::to_string).collect())
+    keys.read(rule, &mut content.as_ref())?;
+    Ok(keys.found.iter().map(Key::to_string).collect())
 }
 
 fn read(content: impl AsRef<[u8]>) -> Result<Vec<String>, RoutingError> {
@@ -48,6 +50,7 @@ fn finds_the_key_however_the_file_was_saved() {
         (edifact("401")[9..].to_owned(), "14:401"),
         (edifact("401").replace('+', "|").replace(':', "^"), "14:401"),
         (xml.to_owned(), "A&B"),
+        ("<Buyer><ID>1<br/>2</ID></Buyer>".to_owned(), "12"),
         (r#"{"seller": {"id": 1.5}, "buyer": {"id": 42}}"#.to_owned(), "42"),
         (r#"[{"buyer": {"id": "a"}}, {"buyer": {"id": " a"}}]"#.to_owned(), "a"),
     ] {
@@ -84,6 +87,53 @@ fn finds_every_receiver() {
         r#"{"buyer": {"id": "A", "id": "B"}}"#.to_owned(),
     ] {
         assert_eq!(read(&content).map(|keys| keys.len()), Ok(2), "{content}");
+    }
+}
+
+/// Returns a file of each format with `filler` between the keys `A` and `B`.
+fn padded(filler: &str) -> [String; 6] {
+    let xml = |between: String| format!("<a><Buyer><ID>A</ID></Buyer>{between}<Buyer><ID>B</ID></Buyer></a>");
+    [
+        x12("A").replace("ISA TOOLS", filler) + &x12("B"),
+        edifact("A").replace("FTX+", &format!("FTX+{filler}?'UNZ+1+1")) + &edifact("B"),
+        xml(format!("<pdf>{filler}</pdf>")),
+        xml(format!("<![CDATA[{filler}<Buyer><ID>C</ID></Buyer>]]>")),
+        xml(format!("<!--{filler}<Buyer><ID>C</ID></Buyer>--><e/>")),
+        format!(r#"[{{"buyer": {{"id": "A"}}, "pdf": "{filler}\""}}, {{"buyer": {{"id": "B"}}}}]"#),
+    ]
+}
+
+#[test]
+fn finds_a_receiver_after_more_than_may_be_in_memory() {
+    let [_, _, text, section, comment, _] = padded(&"x".repeat(MAX_TOKEN_BYTES + 1));
+    for content in [text, section, comment] {
+        assert_eq!(read(content).unwrap(), ["A", "B"]);
+    }
+
+    let error = read(format!("<Buyer><ID>{}</ID></Buyer>", "x".repeat(2 * MAX_TOKEN_BYTES))).unwrap_err();
+    assert!(matches!(error, RoutingError::Malformed { .. }), "{error}");
+}
+
+#[test]
+fn stops_reading_once_the_file_goes_to_nobody() {
+    let mut view = View::default();
+    for (name, id) in [("a", "1-a"), ("b", "1-b")] {
+        let partner: Partner = serde_json::from_value(serde_json::json!({"identifiers": [name]})).unwrap();
+        let mut partner = object(name, partner);
+        Arc::make_mut(&mut partner).id = ObjectId::parse(id).unwrap();
+        view.partners.insert(name.parse().unwrap(), partner);
+    }
+    let view = Arc::new(view);
+
+    let ambiguous = padded("").map(|content| (content, "is for two partners"));
+    for (start, reason) in ambiguous.into_iter().chain([("%PDF".to_owned(), "is not X12")]) {
+        let mut content = start.as_bytes().chain(std::io::repeat(b' ').take(1 << 30));
+        let error = Keys::within(view.clone(), None)
+            .read(&rule(), &mut content)
+            .unwrap_err();
+
+        assert!(error.to_string().contains(reason), "{start}: {error}");
+        assert!(content.into_inner().1.limit() > (1 << 30) - (1 << 20), "{start}");
     }
 }
 
@@ -144,6 +194,31 @@ proptest! {
         if let Ok(keys) = read(&content) {
             prop_assert!(keys.iter().any(|key| key.ends_with(":B")), "{}", content);
         }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    /// The lengths put the end of a window or a chunk into the markup after the filler.
+    #[test]
+    fn end_of_a_chunk_changes_nothing(end in prop::sample::select(vec![16_usize << 10, 64 << 10]), before in 0_usize..200) {
+        let filler = "ö".to_owned() + &"x".repeat(end - before);
+
+        for (content, short) in padded(&filler).iter().zip(padded("ö")) {
+            prop_assert_eq!(read(content), Ok(read(short).unwrap()));
+        }
+    }
+}
+
+#[test]
+fn header_within_a_long_segment_is_found_at_any_position() {
+    let first = x12("A");
+    let (start, _) = first.split_once("ISA TOOLS").unwrap();
+
+    for length in 16 * 1024 - 30..16 * 1024 + 10 {
+        let error = read(start.to_owned() + &"x".repeat(length) + &x12("B")).unwrap_err();
+        assert!(error.to_string().contains("begins within another"), "{length}: {error}");
     }
 }
 

@@ -1,17 +1,21 @@
 //! Reads keys from the elements or attributes of an XML document. It expands no entity that the document defines.
 
 use std::fmt::Display;
+use std::io::{self, BufRead, Read};
 
 use encoding_rs::Encoding;
 use quick_xml::escape::unescape;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
 
-use super::{Keys, RoutingError};
+use super::text::Text;
+use super::{Keys, MAX_TOKEN_BYTES, RoutingError};
 
 /// Maximum number of elements within each other.
 const MAX_DEPTH: usize = 256;
 const MAX_DECLARATION_BYTES: usize = 256;
+/// Maximum number of bytes of the name of an element.
+const MAX_NAME_BYTES: usize = 4096;
 
 fn malformed(reason: impl Display) -> RoutingError {
     RoutingError::Malformed {
@@ -84,21 +88,86 @@ pub(super) fn declared_encoding(content: &[u8]) -> Option<&'static Encoding> {
     Some(encoding.output_encoding())
 }
 
+/// What the parser reads. It keeps each token in memory, so it gets only a limited number of bytes for one.
+struct Input<'a, 't> {
+    text: &'a mut Text<'t>,
+    budget: usize,
+}
+
+impl Input<'_, '_> {
+    /// Drops the text, comments and CDATA sections before the next tag. An attachment makes those large.
+    fn skip_content(&mut self) -> Result<(), RoutingError> {
+        const SECTIONS: [(&[u8], &[u8]); 2] = [(b"<![CDATA[", b"]]>"), (b"<!--", b"-->")];
+
+        while self.text.skip_to(b"<") {
+            let next = self.text.bytes(SECTIONS[0].0.len());
+            let Some((start, end)) = SECTIONS.iter().find(|(start, _)| next.starts_with(start)) else {
+                break;
+            };
+
+            self.text.consume(start.len());
+            if !self.text.skip_to(end) {
+                return Err(malformed("a section has no end, and it may be cut short"));
+            }
+            self.text.consume(end.len());
+        }
+        Ok(())
+    }
+}
+
+impl Read for Input<'_, '_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.fill_buf()?.read(buffer)?;
+        self.consume(length);
+        Ok(length)
+    }
+}
+
+impl BufRead for Input<'_, '_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.budget == 0 {
+            return Err(io::Error::other("a tag or a key is too long"));
+        }
+        Ok(self.text.bytes(16))
+    }
+
+    fn consume(&mut self, length: usize) {
+        self.budget = self.budget.saturating_sub(length);
+        self.text.consume(length);
+    }
+}
+
 /// Adds the text at each place in `document` that has the path `place`.
-pub(super) fn read(document: &str, place: &str, keys: &mut Keys) -> Result<(), RoutingError> {
+pub(super) fn read(document: &mut Text<'_>, place: &str, keys: &mut Keys) -> Result<(), RoutingError> {
     let path = Path::parse(place);
     let place = format!("`{place}`");
-    let mut reader = Reader::from_str(document);
+    let mut reader = Reader::from_reader(Input {
+        text: document,
+        budget: 0,
+    });
     reader.config_mut().expand_empty_elements = true;
 
-    let mut open = Vec::new();
+    let mut token = Vec::new();
+    let mut open: Vec<String> = Vec::new();
     let mut text = String::new();
     let mut is_found = false;
     loop {
         let is_in_key = path.attribute.is_none() && path.matches(&open);
+        let input = reader.get_mut();
+        input.budget = MAX_TOKEN_BYTES.saturating_sub(text.len());
 
-        match reader.read_event().map_err(malformed)? {
+        // The parser has already read the end of an empty element, after which the text of a key can continue.
+        let is_below_key = open.split_last().is_some_and(|(_, above)| path.matches(above));
+        if path.attribute.is_some() || !(is_in_key || is_below_key) {
+            input.skip_content()?;
+        }
+
+        token.clear();
+        match reader.read_event_into(&mut token).map_err(malformed)? {
             Event::Start(_) if open.len() == MAX_DEPTH => return Err(malformed("its elements are nested too deeply")),
+            Event::Start(element) if element.name().as_ref().len() > MAX_NAME_BYTES => {
+                return Err(malformed("the name of an element is too long"));
+            }
             Event::Start(element) => {
                 open.push(element.local_name().as_ref().to_owned());
                 if let Some(name) = path.attribute

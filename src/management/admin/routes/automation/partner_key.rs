@@ -48,7 +48,7 @@ fn follow_key(view: &Arc<View>, sample: &KeySample, regex: Option<&Pattern>) -> 
     let mut keys = Keys::default();
     match &sample.key.name {
         Some(template) => keys = Keys::in_name(template, regex, sample.name.as_bytes())?,
-        None => keys.read(&sample.key, sample.content.as_bytes())?,
+        None => keys.read(&sample.key, &mut sample.content.as_bytes())?,
     }
 
     let partner = keys.partner(view, sample.tenant.as_ref())?;

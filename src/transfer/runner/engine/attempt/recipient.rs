@@ -4,6 +4,7 @@
 //! the same while that exists. So moving an identifier to another partner cannot deliver a file to both.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
@@ -12,9 +13,8 @@ use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{NameTemplate, Object, Partner, PartnerKey, StoragePath, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_model::routing::{Keys, MAX_ROUTED_BYTES, RoutingError};
+use argosy_model::routing::{Keys, RoutingError};
 use argosy_vfs::{Endpoint, name_as_sent};
-use futures_util::TryStreamExt;
 
 use super::Attempt;
 use super::destinations::OutputFile;
@@ -175,20 +175,13 @@ impl Attempt<'_> {
             return Keys::in_name(template, self.config.regex(), path).map_err(unroutable);
         }
 
-        let mut keys = Keys::default();
-        // The slot limits how many files are in memory.
+        let mut keys = Keys::within((self.run.node.views)(), self.config.spec.tenant.as_deref());
+        // The slot limits how many threads read.
         self.slot.take().await?;
         for file in files {
-            let content = file.content.clone().repeatable().await?;
-            if content.size() > MAX_ROUTED_BYTES {
-                return Err(unroutable(RoutingError::TooLarge));
-            }
-            let bytes = content.stream().map_ok(Vec::from).try_concat().await?;
-
             let rule = rule.clone();
-            let read = argosy_util::task::blocking(move || keys.read(&rule, &bytes).map(|()| keys)).await;
-            let read = read.map_err(|error| Fault::new(FaultKind::Failed, error.to_string()))?;
-            keys = read.map_err(unroutable)?;
+            let read = move |content: &mut dyn Read| keys.read(&rule, content).map(|()| keys);
+            keys = file.content.read_blocking(read).await?.map_err(unroutable)?;
         }
         Ok(keys)
     }
