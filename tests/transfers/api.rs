@@ -118,3 +118,39 @@ fn early_refusal_has_the_servers_words_and_a_wrong_key_pauses() {
         alerts.any(|alert| alert["cause"] == "login-refused")
     });
 }
+
+#[test]
+fn file_in_doubt_keeps_its_alert_when_it_is_overwritten() {
+    let shared = shared_cluster();
+    let mut transfer = Fixture::new(shared.cluster());
+    let mut server = start(&mut transfer, |_| json!({}));
+    transfer.put(json!({"source": {"stable_for": "0s"}}));
+    let await_alert = |text: &str| {
+        transfer.await_status(0, |status| {
+            status["alerts"][0]["cause"] == "in-doubt" && status["alerts"][0].to_string().contains(text)
+        })
+    };
+
+    transfer.upload(0, &[("in/lost", b"first")]);
+    assert_eq!(server.expect_within("name", TIMEOUT)["sha256"], digest(b"first"));
+    await_alert("");
+    let doubts = transfer.await_events("transfer-in-doubt", 1);
+    let id = doubts[0]["tracking_id"].as_str().unwrap();
+    let state = || shared.cluster().api(0).get(&format!("/api/v1/files/{id}")).json()["state"].take();
+
+    fs::write(transfer.path("new"), "the second").unwrap();
+    fs::rename(transfer.path("new"), transfer.path("in/lost")).unwrap();
+    transfer.cli(0, "run");
+    await_alert("a newer one has replaced it");
+
+    // A retry has nothing to send, and must not end the doubt.
+    transfer.cli(0, &format!("file retry {id}")).assert_ok();
+    transfer.await_events("transfer-in-doubt", 2);
+    await_alert("skip");
+    assert_eq!(state(), "in-doubt");
+
+    transfer.cli(0, &format!("file skip {id} --yes")).assert_ok();
+    assert_eq!(server.expect_within("name", TIMEOUT)["sha256"], digest(b"the second"));
+    transfer.await_status(0, |status| status["alerts"][0].is_null());
+    assert_eq!(state(), "skipped");
+}

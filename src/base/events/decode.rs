@@ -124,7 +124,7 @@ flattened! {
     FileOrigin { tracking, account, provider, groups }
     TransferredFile {
         transfer, storage, path, target_storage, target, size, sha256, arrived_at, origin, destinations, destination,
-        recipient, partial, marker, resend, members, pending
+        recipient, stuck, partial, marker, resend, members, pending
     }
     DeadlineProgress { transfer, account, deadline, due, expected, arrived, arrived_at }
     As2Subject { partner, message_id, tracking_id }

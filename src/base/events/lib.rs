@@ -46,7 +46,7 @@ pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
 pub use request::{AdminRequest, ChangeStep, HandledFile, Requester};
 pub use segments::{Contents, Segment, list_segments};
 pub use store::{AppendError, JournalExtent, JournalStore, Reader};
-pub use transfer::{As2Subject, DeadlineProgress, FileOrigin, SourceAction, TransferredFile};
+pub use transfer::{As2Subject, DeadlineProgress, FileOrigin, SourceAction, StuckMember, TransferredFile};
 
 #[cfg(test)]
 mod tests;

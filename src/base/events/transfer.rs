@@ -52,6 +52,18 @@ impl FileOrigin {
     }
 }
 
+/// A partner of a group that an attempt has left without the file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StuckMember {
+    /// Its label.
+    pub destination: String,
+    /// Why it does not have the file.
+    pub reason: String,
+    /// Whether it gets the file without an operator, once its pause or its outage has ended.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits: bool,
+}
+
 /// A file that a transfer handles. Paths are relative to the roots of their storages.
 #[derive(Debug, Clone, Serialize)]
 pub struct TransferredFile {
@@ -88,6 +100,9 @@ pub struct TransferredFile {
     /// The partner that the file's key has named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipient: Option<Name>,
+    /// The partners of a group that did not get the file: the `destination` and the `reason` of each, and whether it only `waits`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stuck: Vec<StuckMember>,
     /// Whether `destination` is to get further files or a marker after `target`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
@@ -121,6 +136,7 @@ impl TransferredFile {
             destinations: Vec::new(),
             destination: None,
             recipient: None,
+            stuck: Vec::new(),
             partial: false,
             marker: false,
             resend: false,

@@ -17,6 +17,8 @@
 //!   commit marks the record, whose file is from then on looked for again after each step.
 //! - A record that shows progress is dropped only when its version is neither under its own name nor set aside.
 //!
+//! The members of a group take these steps side by side, and share their commits.
+//!
 //! This crate has no runtime, clock or random numbers, so the deterministic simulation runs the same code as a node.
 
 #![allow(
@@ -24,6 +26,7 @@
     reason = "the futures are `Send` on a node, and need not be in the simulation"
 )]
 
+mod group;
 mod protocol;
 mod record;
 
@@ -32,6 +35,7 @@ use std::sync::Arc;
 
 use argosy_util::error::{Explain, Message};
 
+pub use self::group::{Lineup, Roster, member_key, member_of};
 pub use self::protocol::{Outcome, Protocol};
 pub use self::record::{Hold, Outputs, Progress, Record, Stage, Step};
 
@@ -196,7 +200,27 @@ pub trait Destinations {
     type Handle: Clone + PartialEq;
 
     /// Returns the keys of the destinations, in the order of delivery.
+    ///
+    /// A member of a group whose copy is in the record must be listed by its [`member_key`], or that copy is given up.
     fn keys(&self) -> Vec<String>;
+
+    /// Returns whether the destination `key` is a group, of which there can be one.
+    ///
+    /// Each member gets the group's only output. The methods about an output are called with its [`member_key`], for
+    /// several members at a time.
+    fn is_group(&self, _key: &str) -> bool {
+        false
+    }
+
+    /// Brings `roster` up to date, and returns the members of the group `key` that are to be tried now.
+    async fn line_up(&self, _key: &str, _roster: &mut Roster) -> Result<Lineup, Fault> {
+        Ok(Lineup::default())
+    }
+
+    /// Returns why a group lacks the file: the first of the `faults` of its members, or else that some of them wait.
+    fn explain_group(&self, faults: &[(u64, Fault)]) -> Option<Fault> {
+        faults.first().map(|(_, fault)| fault.clone())
+    }
 
     /// Returns the rule of the destination `key` for outputs that are in doubt.
     fn in_doubt(&self, key: &str) -> InDoubt;

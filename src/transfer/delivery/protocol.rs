@@ -3,14 +3,18 @@
 use argosy_util::error::Message;
 
 use crate::{
-    Completion, Content, Destinations, Fault, FaultKind, Fenced, Hold, InDoubt, Probe, Progress, Record, Records,
-    SetAside, Source, Stage, Step,
+    Completion, Content, Destinations, Fault, FaultKind, Fenced, Hold, InDoubt, Outputs, Probe, Progress, Record,
+    Records, Roster, SetAside, Source, Stage, Step, member_of,
 };
 
 /// Maximum number of times that one attempt looks for a source that others keep moving or replacing.
 const MAX_REMOVAL_ROUNDS: usize = 4;
 /// Maximum number of characters of an error in a record.
 const MAX_ERROR_CHARS: usize = 500;
+
+const IN_DOUBT: &str = "it is not known whether the destination received the file";
+const GONE_IN_DOUBT: &str = "it is not known whether the destination received the file, and it cannot be sent again, \
+                             because it was replaced or removed in the source; skip it";
 
 /// The state in which an attempt has left a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,10 +45,30 @@ pub enum Outcome {
 }
 
 /// Why the work on a destination or on the source stopped.
-enum Stop {
+pub(crate) enum Stop {
     Fenced(Fenced),
     Fault(Fault),
     InDoubt,
+    /// An output that was in doubt cannot be sent again, because the version is gone.
+    GoneInDoubt,
+}
+
+impl Stop {
+    /// Returns a number that is lowest for the stop that decides about the file.
+    ///
+    /// A file is held only when no destination is merely waiting, and given up only when nothing else is open.
+    pub(crate) fn rank(&self) -> u8 {
+        match self {
+            Self::Fenced(_) => 0,
+            Self::InDoubt | Self::GoneInDoubt => 3,
+            Self::Fault(fault) => match fault.kind {
+                FaultKind::Outage => 1,
+                FaultKind::Failed | FaultKind::Unknown | FaultKind::Vanished => 2,
+                FaultKind::Permanent => 4,
+                FaultKind::Changed => 5,
+            },
+        }
+    }
 }
 
 impl From<Fenced> for Stop {
@@ -64,6 +88,28 @@ enum Location {
     Path,
     Aside(String),
     Gone,
+}
+
+/// Notes the `outputs` for the destination `key`. Fails if a delivery that `has_begun` had others.
+pub(crate) fn adopt_outputs<H>(
+    record: &mut Record<H>,
+    key: &str,
+    outputs: Outputs,
+    has_begun: bool,
+) -> Result<(), Fault> {
+    let progress = record.destinations.entry(key.to_owned());
+    let progress = progress.or_insert_with(|| Progress::new(outputs.clone()));
+
+    if has_begun && progress.outputs != outputs {
+        let message = Message::hinted(
+            "the steps now yield other files than those that were partly delivered",
+            "undo the change to the steps and retry, or skip the file",
+        );
+        return Err(Fault::new(FaultKind::Permanent, message));
+    }
+
+    progress.outputs = outputs;
+    Ok(())
 }
 
 /// The protocol for one source path.
@@ -118,6 +164,10 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
     pub async fn skip(&self, mut record: Record<D::Handle>) -> Result<Outcome, Fenced> {
         record.hold = Some(Hold::Skipped);
         record.abandon(|_, _| true);
+        for progress in record.destinations.values_mut() {
+            progress.was_in_doubt = false;
+        }
+
         self.hold(&mut record).await?;
         self.resume(record).await
     }
@@ -144,12 +194,8 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             let fault = match self.advance(&mut record).await {
                 Ok(outcome) => return Ok(outcome),
                 Err(Stop::Fenced(fenced)) => return Err(fenced),
-                Err(Stop::InDoubt) => {
-                    record.hold = Some(Hold::InDoubt);
-                    record.error = Some("it is not known whether the destination received the file".to_owned());
-                    self.hold(&mut record).await?;
-                    return Ok(Outcome::Held(Hold::InDoubt));
-                }
+                Err(Stop::InDoubt) => return self.hold_in_doubt(record, IN_DOUBT).await,
+                Err(Stop::GoneInDoubt) => return self.hold_in_doubt(record, GONE_IN_DOUBT).await,
                 Err(Stop::Fault(fault)) => fault,
             };
 
@@ -166,8 +212,13 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
                 return Ok(Outcome::Retry { fault, attempts });
             }
 
+            if record.is_in_doubt() {
+                return self.hold_in_doubt(record, IN_DOUBT).await;
+            }
+
             // After a request with an unknown outcome, a prepared object may still be published.
-            if !self.has_error_folder || !record.is_undelivered() || fault.kind == FaultKind::Unknown {
+            let may_be_delivered = fault.kind == FaultKind::Unknown || record.roster.waiting.is_some();
+            if !self.has_error_folder || !record.is_undelivered() || may_be_delivered {
                 record.hold = Some(Hold::Failed);
                 record.abandon(|_, step| matches!(step, Step::Reserved(_)));
                 self.hold(&mut record).await?;
@@ -179,6 +230,15 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             record.abandon(|_, _| true);
             self.save(&mut record).await?;
         }
+    }
+
+    async fn hold_in_doubt(&self, mut record: Record<D::Handle>, reason: &str) -> Result<Outcome, Fenced> {
+        record.hold = Some(Hold::InDoubt);
+        record.error = Some(reason.to_owned());
+        record.abandon(|_, step| matches!(step, Step::Reserved(_)));
+
+        self.hold(&mut record).await?;
+        Ok(Outcome::Held(Hold::InDoubt))
     }
 
     /// Commits a record that is held. A file that could not be removed gets its name back, so that it is not hidden.
@@ -206,6 +266,11 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
         let was_sending = record.stage == Stage::Sending;
         if was_sending {
             if !self.send(record).await? {
+                // Without the record, nothing would ask an operator about the doubt.
+                if record.was_in_doubt() {
+                    return Err(Stop::GoneInDoubt);
+                }
+
                 let incomplete = record.has_progress();
                 self.forget(record).await?;
                 return Ok(Outcome::Gone { incomplete });
@@ -216,6 +281,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             record.error = None;
             record.has_met_outage = false;
             record.destinations.clear();
+            record.roster = Roster::default();
             self.save(record).await?;
         }
 
@@ -273,69 +339,70 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
 
         let mut stops = Vec::new();
         for key in keys {
-            match self.send_to(record, key, content).await {
+            if member_of(key).is_some() {
+                continue;
+            }
+
+            let sent = if self.destinations.is_group(key) {
+                Box::pin(self.send_to_group(record, key, content)).await
+            } else {
+                self.send_to(record, key, content).await
+            };
+
+            match sent {
                 Ok(()) => {}
                 Err(Stop::Fenced(fenced)) => return Err(fenced.into()),
                 Err(stop) => stops.push(stop),
             }
         }
 
-        // A file is held only when no destination is merely waiting, and given up only when nothing else is open.
-        let rank = |stop: &Stop| match stop {
-            Stop::Fault(fault) if fault.kind == FaultKind::Outage => 0,
-            Stop::Fault(fault) if fault.kind == FaultKind::Changed => 4,
-            Stop::Fault(fault) if fault.kind == FaultKind::Permanent => 3,
-            Stop::InDoubt => 2,
-            _ => 1,
-        };
-        stops.into_iter().min_by_key(rank).map_or(Ok(()), Err)
+        stops.into_iter().min_by_key(Stop::rank).map_or(Ok(()), Err)
     }
 
     async fn send_to(&self, record: &mut Record<D::Handle>, key: &str, content: Content<'_>) -> Result<(), Stop> {
-        match record.step(key) {
-            Some(Step::Prepared(handle)) => match self.destinations.probe(key, &handle).await? {
-                Probe::Unpublished => self.publish(record, key, &handle).await?,
-                probe => self.settle(record, key, &handle, probe).await?,
-            },
-            Some(Step::Direct(handle) | Step::InDoubt(handle)) => {
-                let probe = self.destinations.probe(key, &handle).await?;
-                self.settle(record, key, &handle, probe).await?;
-            }
-            Some(Step::Reserved(_)) | None => {}
-        }
-
-        if record
-            .destinations
-            .get(key)
-            .is_some_and(|at| at.done >= at.outputs.count)
-        {
+        self.recover(record, key).await?;
+        if record.destinations.get(key).is_some_and(Progress::is_complete) {
             return Ok(());
         }
 
         let outputs = self.destinations.outputs(key, content).await?;
-        let progress = record.destinations.entry(key.to_owned()).or_insert(Progress {
-            outputs: outputs.clone(),
-            done: 0,
-            step: None,
-        });
+        let done = record.destinations.get(key).map_or(0, |at| at.done);
+        let count = outputs.count;
+        adopt_outputs(record, key, outputs, done > 0)?;
 
-        if progress.done > 0 && progress.outputs != outputs {
-            let message = Message::hinted(
-                "the steps now yield other files than those that were partly delivered",
-                "undo the change to \
-                           the steps and retry, or skip the file",
-            );
-            return Err(Fault::new(FaultKind::Permanent, message).into());
+        for index in done..count {
+            self.complete_next(record, key, index, content).await?;
         }
-        progress.outputs = outputs;
+        Ok(())
+    }
 
-        for index in progress.done..progress.outputs.count {
-            self.send_output(record, key, index, content).await?;
-            if record.destinations.get(key).is_some_and(|at| at.done == index) {
-                return Err(Fault::new(FaultKind::Failed, "the file is in doubt and will be sent again").into());
+    /// Finishes the output that an earlier attempt may have published.
+    pub(crate) async fn recover(&self, record: &mut Record<D::Handle>, key: &str) -> Result<(), Stop> {
+        match record.step(key) {
+            Some(Step::Prepared(handle)) => match self.destinations.probe(key, &handle).await? {
+                Probe::Unpublished => self.publish(record, key, &handle).await,
+                probe => self.settle(record, key, &handle, probe).await,
+            },
+            Some(Step::Direct(handle) | Step::InDoubt(handle)) => {
+                let probe = self.destinations.probe(key, &handle).await?;
+                self.settle(record, key, &handle, probe).await
             }
+            Some(Step::Reserved(_)) | None => Ok(()),
         }
+    }
 
+    /// Sends output number `index`, and fails unless it is then complete.
+    pub(crate) async fn complete_next(
+        &self,
+        record: &mut Record<D::Handle>,
+        key: &str,
+        index: u32,
+        content: Content<'_>,
+    ) -> Result<(), Stop> {
+        self.send_output(record, key, index, content).await?;
+        if record.destinations.get(key).is_some_and(|at| at.done == index) {
+            return Err(Fault::new(FaultKind::Failed, "the file is in doubt and will be sent again").into());
+        }
         Ok(())
     }
 
@@ -526,7 +593,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
     }
 
     /// Commits the record, and then discards the temporary objects that it no longer needs.
-    async fn save(&self, record: &mut Record<D::Handle>) -> Result<(), Fenced> {
+    pub(crate) async fn save(&self, record: &mut Record<D::Handle>) -> Result<(), Fenced> {
         self.records.save(Some(record)).await?;
         self.discard_garbage(record).await;
         Ok(())

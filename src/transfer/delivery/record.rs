@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Roster;
+
 /// Maximum number of temporary objects that a record remembers to discard.
 const MAX_GARBAGE: usize = 8;
 
@@ -79,6 +81,25 @@ pub struct Progress<H> {
     pub done: u32,
     /// The state of the next output, once it has been reserved.
     pub step: Option<Step<H>>,
+    /// Whether that output was in doubt, and an operator has asked to send it again. The doubt lasts until that succeeds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_in_doubt: bool,
+}
+
+impl<H> Progress<H> {
+    /// Returns the progress at a destination that has none of `outputs`.
+    pub fn new(outputs: Outputs) -> Self {
+        Self {
+            outputs,
+            done: 0,
+            step: None,
+            was_in_doubt: false,
+        }
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.done >= self.outputs.count
+    }
 }
 
 /// The state of one version of a source file. A path has at most one record, so its versions are delivered in turn.
@@ -99,6 +120,9 @@ pub struct Record<H> {
     pub has_met_outage: bool,
     /// The progress by the key of the destination, while the stage is [`Stage::Sending`].
     pub destinations: BTreeMap<String, Progress<H>>,
+    /// The members of the destination that is a group. Only those with an unfinished copy are among `destinations`.
+    #[serde(default, skip_serializing_if = "Roster::is_empty")]
+    pub roster: Roster,
     /// Temporary objects that are no longer needed.
     pub garbage: Vec<H>,
     /// Whether the file may be on its way back to its own name, because it could not be removed.
@@ -117,6 +141,7 @@ impl<H: Clone> Record<H> {
             error: None,
             has_met_outage: false,
             destinations: BTreeMap::new(),
+            roster: Roster::default(),
             garbage: Vec::new(),
             is_put_back: false,
         }
@@ -124,19 +149,35 @@ impl<H: Clone> Record<H> {
 
     /// Returns whether a destination has or may have an output, so that starting afresh could publish it twice.
     pub fn has_progress(&self) -> bool {
-        self.stage != Stage::Sending || self.has_open_outcome() || self.destinations.values().any(|at| at.done > 0)
+        self.stage != Stage::Sending || self.has_open_outcome() || self.has_complete_output()
+    }
+
+    fn has_complete_output(&self) -> bool {
+        !self.roster.served.is_empty() || self.destinations.values().any(|at| at.done > 0)
     }
 
     /// Returns whether an output is prepared or in doubt. Such a record is needed even if its source is gone.
     pub(crate) fn has_open_outcome(&self) -> bool {
         let mut steps = self.destinations.values().filter_map(|at| at.step.as_ref());
-        steps.any(Step::may_be_published)
+        steps.any(Step::may_be_published) || self.was_in_doubt()
+    }
+
+    /// Returns whether an output is in doubt, and no operator has asked to send it again.
+    pub fn is_in_doubt(&self) -> bool {
+        let mut steps = self.destinations.values().map(|at| &at.step);
+        steps.any(|step| matches!(step, Some(Step::InDoubt(_))))
+    }
+
+    /// Returns whether an output that was in doubt has yet to be sent again.
+    pub(crate) fn was_in_doubt(&self) -> bool {
+        self.destinations.values().any(|at| at.was_in_doubt)
     }
 
     /// Returns whether no destination is known to have the file, and no attempt has left that in doubt.
     pub(crate) fn is_undelivered(&self) -> bool {
-        let lacks_it = |at: &Progress<H>| at.done == 0 && !matches!(at.step, Some(Step::InDoubt(_) | Step::Direct(_)));
-        self.stage == Stage::Sending && self.destinations.values().all(lacks_it)
+        let may_have_it =
+            |at: &Progress<H>| at.was_in_doubt || matches!(at.step, Some(Step::InDoubt(_) | Step::Direct(_)));
+        self.stage == Stage::Sending && !self.has_complete_output() && !self.destinations.values().any(may_have_it)
     }
 
     pub(crate) fn step(&self, key: &str) -> Option<Step<H>> {
@@ -154,6 +195,7 @@ impl<H: Clone> Record<H> {
         if let Some(progress) = self.destinations.get_mut(key) {
             progress.done += 1;
             progress.step = None;
+            progress.was_in_doubt = false;
         }
     }
 
@@ -164,12 +206,22 @@ impl<H: Clone> Record<H> {
         if self.stage == Stage::Rejected {
             self.stage = Stage::Sending;
         }
-        self.abandon(|_, step| resends && matches!(step, Step::InDoubt(_)));
+
+        if resends {
+            for progress in self.destinations.values_mut() {
+                progress.was_in_doubt |= matches!(progress.step, Some(Step::InDoubt(_)));
+            }
+            self.abandon(|_, step| matches!(step, Step::InDoubt(_)));
+        }
+    }
+
+    pub(crate) fn limit_garbage(&mut self) {
+        self.garbage.drain(..self.garbage.len().saturating_sub(MAX_GARBAGE));
     }
 
     /// Gives up the steps that `select` picks. Their temporary objects are discarded after the next commit.
     pub(crate) fn abandon(&mut self, select: impl Fn(&str, &Step<H>) -> bool) {
-        self.garbage.drain(..self.garbage.len().saturating_sub(MAX_GARBAGE));
+        self.limit_garbage();
         for (key, progress) in &mut self.destinations {
             let step = progress.step.take_if(|step| select(key, step));
             self.garbage.extend(step.map(|step| step.handle().clone()));
@@ -194,9 +246,8 @@ mod tests {
                 ..Record::new("v")
             };
             let progress = Progress {
-                outputs: Outputs::default(),
-                done: 0,
                 step: in_doubt.clone(),
+                ..Progress::new(Outputs::default())
             };
             record.destinations.insert("a".to_owned(), progress);
             record.release();

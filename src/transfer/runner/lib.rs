@@ -1,5 +1,7 @@
 //! Managed transfers: selection, triggers and the delivery protocol.
 
+#![recursion_limit = "256"]
+
 pub mod copy;
 pub mod deadline;
 pub mod endpoint;

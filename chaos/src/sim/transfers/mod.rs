@@ -95,6 +95,8 @@ pub struct Plan {
     seed: u64,
     removal: Removal,
     destinations: &'static [Destination],
+    /// Whether the destinations are the members of one group.
+    is_group: bool,
     in_doubt: InDoubt,
     /// Injects the bug of publishing a file before it is committed as prepared.
     #[cfg(feature = "injected-bugs")]
@@ -107,19 +109,32 @@ fn cycle<T: Copy, const N: usize>(items: [T; N], number: u64) -> T {
 }
 
 impl Plan {
-    /// Returns the plan for `seed`. Sixty consecutive seeds cover every combination of source, destinations and rule.
+    /// Returns the plan for `seed`. 420 consecutive seeds cover every combination of source, destinations and rule.
+    /// Two of seven make a group of the destinations.
     pub fn new(seed: u64) -> Self {
         use Destination::{Direct, Partner, Safe};
         use Removal::{ConditionalDelete, Keep, Rename};
         let destinations: [&[Destination]; 4] = [&[Safe], &[Partner, Safe], &[Partner], &[Safe, Direct]];
+        let is_group = matches!(seed % 7, 2 | 5);
+        let groups: [&[Destination]; 2] = [&[Safe, Partner, Direct], &[Partner, Safe]];
         Self {
             seed,
+            is_group,
             removal: cycle([Rename, Rename, ConditionalDelete, Rename, Keep], seed),
-            destinations: cycle(destinations, seed),
+            destinations: if is_group {
+                cycle(groups, seed)
+            } else {
+                cycle(destinations, seed)
+            },
             in_doubt: cycle([InDoubt::Resend, InDoubt::Hold, InDoubt::AssumeDelivered], seed),
             #[cfg(feature = "injected-bugs")]
             publishes_before_commit: false,
         }
+    }
+
+    /// Returns the number of outputs of a file. Some have several, like an archive that is unpacked.
+    fn output_count(&self, file: u64) -> u32 {
+        if file.is_multiple_of(4) && !self.is_group { 2 } else { 1 }
     }
 }
 
@@ -344,7 +359,7 @@ impl Simulation {
         let state = &mut *self.state.lock();
         state.storage.consume(&mut state.rng);
         if !state.is_calm && state.rng.below(4) == 0 {
-            state.storage.produce(self.plan.destinations, &mut state.rng);
+            state.storage.produce(&self.plan, &mut state.rng);
         }
         let id = state.runs.len();
         let node = state.owner;

@@ -11,18 +11,20 @@ use std::time::Duration;
 use argosy_cluster::RequestId;
 use argosy_cluster::sim::{self, sleep};
 use argosy_delivery::{
-    Completion, Content, Destinations, Fault, FaultKind, Fenced, Hold, InDoubt, Outputs, Probe, Protocol, Record,
-    Records, SetAside, Source, Stage, Step,
+    Completion, Content, Destinations, Fault, FaultKind, Fenced, Hold, InDoubt, Lineup, Outputs, Probe, Protocol,
+    Record, Records, Roster, SetAside, Source, Stage, Step, member_key,
 };
 use parking_lot::Mutex;
 
-use super::storage::{Destination, Handle, Output, PATHS, Storage, output_count};
+use super::storage::{Destination, Handle, Output, PATHS, Storage};
 use super::{Action, MAX_REQUEST_DELAY_MS, Moment, OwnerFault, Removal, Simulation};
 use crate::sim::limits::ATTEMPT_TIMEOUT;
 use crate::sim::machine::{Put, PutOutcome, Registers};
 
 /// The register whose revision is the fencing token. Each path has the register with its own number.
 const LEASE: u64 = PATHS;
+/// The key of the destination that is a group.
+const GROUP: &str = "group";
 
 /// A run of the transfer.
 #[derive(Clone)]
@@ -220,10 +222,13 @@ impl PathWorker {
         if let Some(record) = self.record() {
             if record.hold.is_some() && simulation.random(3) == 0 {
                 // The operator accepts a second publication only if the file is shown as in doubt.
-                if record.hold == Some(Hold::InDoubt) {
-                    self.note_doubts(&record, 1);
+                let is_in_doubt = record.hold == Some(Hold::InDoubt);
+                if is_in_doubt && !record.is_in_doubt() && self.is_gone(&record) {
+                    delivery.skip(record).await?;
+                } else {
+                    self.note_doubts(&record, is_in_doubt.into());
+                    delivery.retry(record).await?;
                 }
-                delivery.retry(record).await?;
             } else {
                 delivery.resume(record).await?;
             }
@@ -245,6 +250,21 @@ impl PathWorker {
         if !is_allowed {
             let message = format!("{action:?} was requested for path {} before its commit", self.path);
             self.run.simulation.state.lock().storage.report(message);
+        }
+    }
+
+    /// Returns whether the file of `record` is neither at its path nor set aside.
+    fn is_gone(&self, record: &Record<Handle>) -> bool {
+        let storage = &self.run.simulation.state.lock().storage;
+        let mut files = storage.source.values().chain(storage.aside.values());
+        files.all(|file| file.to_string() != record.version)
+    }
+
+    fn key_of(&self, destination: Destination) -> String {
+        if self.run.simulation.plan.is_group {
+            member_key(destination as u64)
+        } else {
+            format!("{destination:?}")
         }
     }
 
@@ -389,8 +409,26 @@ impl Destinations for PathWorker {
     type Handle = Handle;
 
     fn keys(&self) -> Vec<String> {
-        let destinations = self.run.simulation.plan.destinations.iter();
-        destinations.map(|destination| format!("{destination:?}")).collect()
+        let plan = &self.run.simulation.plan;
+        let keys = plan.destinations.iter().map(|destination| self.key_of(*destination));
+        keys.chain(plan.is_group.then(|| GROUP.to_owned())).collect()
+    }
+
+    fn is_group(&self, key: &str) -> bool {
+        key == GROUP
+    }
+
+    async fn line_up(&self, key: &str, roster: &mut Roster) -> Result<Lineup, Fault> {
+        let members = self.run.simulation.plan.destinations;
+        if !roster.is_for(key) {
+            roster.group = Some(key.to_owned());
+            roster.pending = members.iter().map(|member| *member as u64).collect();
+        }
+
+        Ok(Lineup {
+            members: roster.pending.iter().copied().collect(),
+            max_open: members.len(),
+        })
     }
 
     fn in_doubt(&self, _key: &str) -> InDoubt {
@@ -401,7 +439,7 @@ impl Destinations for PathWorker {
         let file = content.version.parse().unwrap_or_default();
         self.file.store(file, Ordering::Relaxed);
         Ok(Outputs {
-            count: output_count(file),
+            count: self.run.simulation.plan.output_count(file),
             digest: 0,
         })
     }
@@ -411,7 +449,7 @@ impl Destinations for PathWorker {
             return Ok(Some(*previous));
         }
         let mut destinations = self.run.simulation.plan.destinations.iter();
-        let destination = destinations.find(|destination| format!("{destination:?}") == key);
+        let destination = destinations.find(|destination| self.key_of(**destination) == key);
         let id = self.run.simulation.random(u64::MAX);
         let file = self.file.load(Ordering::Relaxed);
         Ok(destination.map(|&destination| Handle {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use argosy_cluster::sim::SimRng;
 use argosy_delivery::Probe;
 
+use super::Plan;
 use crate::invariants::{Violation, exactly_once};
 
 /// Number of names that the producer uses.
@@ -72,14 +73,9 @@ pub struct Storage {
     violations: Vec<Violation>,
 }
 
-/// Returns the number of outputs of a file. Some have several, like an archive that is unpacked.
-pub fn output_count(file: u64) -> u32 {
-    if file.is_multiple_of(4) { 2 } else { 1 }
-}
-
 impl Storage {
     /// Writes a new file under a random name. It replaces a file that has been published, and occasionally another.
-    pub fn produce(&mut self, destinations: &[Destination], rng: &mut SimRng) {
+    pub fn produce(&mut self, plan: &Plan, rng: &mut SimRng) {
         let path = rng.below(PATHS);
         let old = self.source.get(&path).copied();
 
@@ -98,8 +94,8 @@ impl Storage {
         let file = self.files;
         self.source.insert(path, file);
 
-        for &destination in destinations {
-            for index in 0..output_count(file) {
+        for &destination in plan.destinations {
+            for index in 0..plan.output_count(file) {
                 self.tally(Output {
                     file,
                     destination,

@@ -33,6 +33,11 @@ impl Obstacle {
         known.cloned().unwrap_or_else(|| Self::untyped(fault))
     }
 
+    /// Returns whether the cause of the outage `fault` is known.
+    pub fn has_caused(fault: &Fault) -> bool {
+        fault.origin.as_deref().is_some_and(|origin| origin.is::<Self>())
+    }
+
     /// Returns why `error` would have occurred for any file on `endpoint`, if so. May ask the storage.
     pub async fn find(endpoint: &Endpoint, error: &VfsError) -> Option<Self> {
         let unavailability = endpoint.find_outage(error).await?;

@@ -288,6 +288,10 @@ impl Config {
         (self.dated.as_ref()).is_some_and(|dated| dated.at(now).is_ok_and(|spec| spec != self.spec))
     }
 
+    pub(super) fn has_group(&self) -> bool {
+        self.routes.iter().any(|route| route.spec.partner_group.is_some())
+    }
+
     pub(super) fn source_storage(&self) -> &Name {
         self.spec.source.storage.name()
     }

@@ -1,7 +1,6 @@
 //! The replicated records of a transfer, which are committed in groups.
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use argosy_api::transfers::FileState;
@@ -143,15 +142,12 @@ pub(super) struct FileDetails {
     /// [`Config::relocated_at`](super::config::Config::relocated_at) when the version was recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relocated_at: Option<UnixMillis>,
-    /// The partner that the file names or whose turn it is, and its outgoing folder.
+    /// The partner that the file names, and its outgoing folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recipient: Option<(Name, StoragePath)>,
     /// The key that was found to name no partner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unknown_key: Option<UnknownKey>,
-    /// Set once the partners of a group that get the file have been chosen.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub group: Option<GroupProgress>,
 }
 
 /// A key that names no partner. The file is not read again until it does.
@@ -160,21 +156,6 @@ pub(super) struct UnknownKey {
     pub key: Key,
     /// The revision of the transfer that has read it.
     pub revision: u64,
-}
-
-/// How far a file has come at a group, whose outputs are its copies for the partners.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct GroupProgress {
-    /// The key of the destination.
-    pub route: String,
-    /// The number of partners that were chosen.
-    pub count: u32,
-    /// Those that do not have the file, by short hashes of their IDs. Each commit has all of them.
-    pub pending: BTreeSet<u64>,
-    /// Those that have it, also from a group that the destination has named before.
-    pub served: BTreeSet<u64>,
-    /// The hash and the name of the partner whose folder is [`FileDetails::recipient`].
-    pub current: Option<(u64, Name)>,
 }
 
 /// The content for which a release is or was awaited.
@@ -252,7 +233,6 @@ impl FileDetails {
             relocated_at: None,
             recipient: None,
             unknown_key: None,
-            group: None,
             arrived: file
                 .marker
                 .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),
@@ -288,6 +268,7 @@ pub(super) struct Published {
 
 /// The stored form of a file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(from = "super::migration::StoredRow")]
 pub(super) struct FileRow {
     pub file: FileDetails,
     pub record: Record<Handle>,

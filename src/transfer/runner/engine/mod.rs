@@ -17,7 +17,7 @@
 //! | `growth` | What becomes of a file that its program has gone on writing |
 //! | `config` | The settings with which an attempt has started |
 //! | `control`, `tracking` | Administrators' requests; tracking IDs and resends |
-//! | `ledger` | What is replicated |
+//! | `ledger`, `migration` | What is replicated, and its earlier forms |
 //! | `status` | What is only reported |
 //! | `trouble`, `stranded` | What alerts are made from; the files that no transfer takes |
 
@@ -28,6 +28,7 @@ mod control;
 mod growth;
 mod late_receipts;
 mod ledger;
+mod migration;
 mod outages;
 mod partners;
 mod queue;
@@ -339,6 +340,7 @@ impl TransferRun {
         }
 
         self.resume_held_files(config);
+        self.resume_held_groups(config);
         self.arrivals.configure(&config.spec.source, self.node.clock.now());
         if previous.is_none_or(|previous| previous.source_storage() == config.source_storage()) {
             self.announce(arrivals.into_iter().map(FileArrival::from).collect());

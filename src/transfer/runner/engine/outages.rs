@@ -79,7 +79,10 @@ impl TransferRun {
     /// Commits the outages whenever one begins, changes its cause or ends. `stored` is what was last committed.
     pub(super) async fn replicate_outages(&self, stored: &mut Vec<KnownOutage>) -> Infallible {
         loop {
-            let outages = self.queue.outages();
+            // A group can have more storages than a record has room for. A successor finds those with its first attempt.
+            let mut outages = self.queue.outages();
+            outages.retain(|outage| !matches!(outage.dependency, Dependency::MemberStorage(_)));
+
             if !are_alike(&outages, stored) {
                 let value = (!outages.is_empty()).then(|| json!(outages));
                 self.ledger.enqueue(OUTAGES_KEY.to_owned(), value).await;

@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 
+use argosy_api::transfers::FileState;
 use argosy_delivery::Fault;
 use argosy_events::tracking::Tracking;
 use argosy_model::catalog::ObjectId;
@@ -13,6 +14,7 @@ use argosy_model::catalog::tables::alerts::Cause;
 
 use super::TransferRun;
 use super::config::Config;
+use super::queue::Work;
 use crate::select::SourceFile;
 use crate::wakeups::Topic;
 
@@ -42,6 +44,18 @@ impl TransferRun {
         self.partners.check_senders(&senders)
     }
 
+    /// Has the files looked at that are held for some partners of a group, because others may have been resumed.
+    pub(super) fn resume_held_groups(&self, config: &Config) {
+        if !config.has_group() {
+            return;
+        }
+
+        let is_held = |state| matches!(state, FileState::Failed | FileState::InDoubt);
+        let keys = self.queue.keys(is_held, None, usize::MAX);
+        self.queue
+            .push_batch(keys.into_iter().map(|key| (key, Work::Resume)).collect());
+    }
+
     /// Continues with the files that have waited, whenever their partner is enabled or may have been given their key.
     pub(super) async fn resume_for_partners(&self, config: &Config) -> Infallible {
         let has_key = config.routes.iter().any(|route| route.spec.partner_key.is_some());
@@ -59,6 +73,7 @@ impl TransferRun {
             }
 
             self.queue.retry_now();
+            self.resume_held_groups(config);
             if config.spec.trigger.is_continuous() && !config.spec.paused {
                 self.request_scan();
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use argosy_events::Event;
 use argosy_events::tracking::{Delivery, Tracking, TrackingState};
 use argosy_model::catalog::StoragePath;
+use argosy_model::path::VirtualPath;
 use argosy_util::crypto::short_hash;
 use tokio::time::Instant;
 
@@ -117,6 +118,25 @@ impl TransferRun {
         served.sort_unstable();
         served.dedup();
         served
+    }
+
+    /// Returns whether the file that was at `path` has been given another name that the transfer takes.
+    pub(super) async fn is_renamed(&self, config: &Config, path: &VirtualPath, tracking: &Tracking) -> bool {
+        let earlier = StoragePath::new(config.source_storage(), path);
+        let Some(tracked) = self.wait_for_tracked_file(&tracking.id).await else {
+            return false;
+        };
+
+        for copy in tracked.copies {
+            if copy.location.storage == earlier.storage
+                && config.selector.watches(&copy.location.path)
+                && let Some(placed) = self.node.tracker.find(&copy.location).await
+                && placed.renamed_from.as_ref() == Some(&earlier)
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Records that `file` is not sent to the destinations that have it under an earlier name.

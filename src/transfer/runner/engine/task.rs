@@ -284,6 +284,9 @@ impl<'a> Task<'a> {
             }
         }
         if self.run.queue.has_record(self.key) {
+            if let Some(earlier) = self.load().await? {
+                earlier.note_successor().boxed().await?;
+            }
             return Ok(Some(Duration::ZERO));
         }
         if let Some(marker) = file.marker.filter(|marker| self.config.selector.use_marker(*marker)) {

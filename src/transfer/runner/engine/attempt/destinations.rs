@@ -1,14 +1,19 @@
 //! The destinations of an attempt as the delivery protocol sees them: which files each gets, and under which names.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use argosy_delivery::{Completion, Content, Destinations, Fault, FaultKind, InDoubt, Outputs, Probe, Source, Step};
+use argosy_delivery::{
+    Completion, Content, Destinations, Fault, FaultKind, InDoubt, Lineup, Outputs, Probe, Roster, Source, Step,
+    member_of,
+};
 use argosy_events::{Event, TransferredFile};
 use argosy_model::access::Departure;
 use argosy_model::catalog::tables::alerts::Cause;
 use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTemplate, OverwriteRule, StoragePath};
 use argosy_model::path::VirtualPath;
+use argosy_model::routing::RoutingError;
 use argosy_storage::{PrefixHash, Restriction};
 use argosy_util::crypto::short_hash;
 use argosy_util::error::{Explain, Message};
@@ -18,6 +23,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
+use super::recipient::unroutable;
 use super::{Attempt, step_fault};
 use crate::copy;
 use crate::endpoint::{Destination, Handle, OrFault, check_storage};
@@ -38,20 +44,28 @@ pub(super) struct OutputFile {
     pub content: copy::Content,
 }
 
-/// What an attempt holds for its outputs. It serves one destination after the other.
+/// What an attempt holds for its outputs. It serves one destination after the other, and the members of a group together.
 #[derive(Default)]
 pub(super) struct OutputFiles {
     /// The result of the transfer's steps.
     common: OnceCell<Result<StepOutputs, Fault>>,
     /// The files for the current destination.
     current: Mutex<Vec<OutputFile>>,
-    /// The room for the current output.
-    quota: Mutex<Option<QuotaHold>>,
-    /// Why the outcome of the latest write or publication is not known.
-    last_fault: Mutex<Option<String>>,
+    /// The room for the current output, by the key of the destination.
+    quotas: Mutex<BTreeMap<String, QuotaHold>>,
+    /// Why the outcome of the latest write or publication is not known, by the key of the destination.
+    last_faults: Mutex<BTreeMap<String, String>>,
 }
 
 impl OutputFiles {
+    fn note_result<T>(&self, key: &str, result: &Result<T, Fault>) {
+        let mut faults = self.last_faults.lock();
+        match result {
+            Ok(_) => faults.remove(key),
+            Err(fault) => faults.insert(key.to_owned(), fault.to_string()),
+        };
+    }
+
     /// Frees the space that the files for the current destination take on the node's disk.
     pub(super) fn clear(&self) {
         self.current.lock().clear();
@@ -120,6 +134,29 @@ impl Attempt<'_> {
         }
     }
 
+    /// Makes the only output readable for many copies at a time, and returns its name.
+    pub(super) async fn share_output(&self, needs_spool: bool) -> Result<Vec<u8>, Fault> {
+        let OutputFile { name, content } = self.output_file(0)?;
+        let mut content = content.repeatable().await?;
+        if needs_spool {
+            content = content.spool(self.run.endpoints.spool_dir()).await?;
+        }
+
+        *self.outputs.current.lock() = vec![OutputFile {
+            name: name.clone(),
+            content,
+        }];
+        Ok(name)
+    }
+
+    /// Returns what can be unavailable at the destination `key`. For the member of a group, that is only its storage.
+    fn dependency(&self, key: &str) -> Dependency {
+        match self.members.recipient(key) {
+            Some(member) => Dependency::MemberStorage(member.route.storage.clone()),
+            None => Dependency::Destination(key.to_owned()),
+        }
+    }
+
     fn describe_output(&self, key: &str, handle: &Handle) -> TransferredFile {
         let target = (&handle.storage, &handle.path);
         let route = self.route(key).ok();
@@ -152,7 +189,7 @@ impl Attempt<'_> {
         });
     }
 
-    fn route(&self, key: &str) -> Result<&Route, Fault> {
+    pub(super) fn route(&self, key: &str) -> Result<&Route, Fault> {
         let route = self.recipient_at(key).map(|recipient| &recipient.route);
         let route = route.or_else(|| self.config.routes.iter().find(|route| route.key == key));
         route.ok_or_else(|| failed("the destination does not exist"))
@@ -177,6 +214,15 @@ impl Attempt<'_> {
             partners: Some(&self.run.partners),
             ..Destination::new(&self.run.endpoints, endpoint, &route.spec)
         })
+    }
+
+    /// Returns the destination `key` on the storage that has the temporary object of `handle`.
+    fn destination_of(&self, key: &str, handle: &Handle) -> Result<Destination<'_>, Fault> {
+        let mut destination = self.destination(key, handle.is_marker)?;
+        if let Some(endpoint) = self.members.earlier_endpoint(key, handle) {
+            destination.endpoint = endpoint;
+        }
+        Ok(destination)
     }
 
     /// Fails while `route` is unavailable. After its back-off, asks it before the file is read or any step runs.
@@ -236,7 +282,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the name and the content of a file that [`outputs`](Destinations::outputs) has found.
-    pub(super) fn output_file(&self, number: usize) -> Result<OutputFile, Fault> {
+    fn output_file(&self, number: usize) -> Result<OutputFile, Fault> {
         let file = self.outputs.current.lock().get(number).cloned();
         file.ok_or_else(|| failed("the output does not exist"))
     }
@@ -378,7 +424,7 @@ impl Attempt<'_> {
         let mut context = NameContext::at(self.run.node.clock.now());
         context.sequence = self
             .record
-            .sequence(&route.key)
+            .sequence(&self.configured_route(route).key)
             .map_or(0, |first| first + number as u64);
         let sender = self
             .tracking
@@ -463,7 +509,7 @@ impl Attempt<'_> {
         }))
     }
 
-    pub(super) async fn reserve_file(
+    async fn reserve_file(
         &self,
         route: &Route,
         number: usize,
@@ -547,9 +593,15 @@ impl Attempt<'_> {
             content = content.repeatable().await?;
         }
 
+        // The status has one number for a file, which the copies for a group cannot share.
+        let own_progress = AtomicU64::new(0);
+        let copied = match member_of(&route.key) {
+            Some(_) => &own_progress,
+            None => &self.slot.progress.copied,
+        };
         self.slot.progress.size.store(content.size(), Ordering::Relaxed);
-        self.slot.progress.copied.store(0, Ordering::Relaxed);
-        *self.outputs.quota.lock() = None;
+        copied.store(0, Ordering::Relaxed);
+        self.outputs.quotas.lock().remove(&route.key);
 
         if let Some(partner) = &route.spec.as2_partner {
             return self.send_message(route, partner, handle, &content).boxed().await;
@@ -574,8 +626,12 @@ impl Attempt<'_> {
             .hold_quota(&handle.path, content.size(), replace, departure.as_ref())
             .or_fault(endpoint)
             .await?;
-        let written = destination.write(handle, &content, &self.slot.progress.copied).await?;
-        *self.outputs.quota.lock() = (!handle.is_direct()).then_some(quota);
+        let written = destination.write(handle, &content, copied).await?;
+
+        self.slot.progress.copied.store(written.size, Ordering::Relaxed);
+        if !handle.is_direct() {
+            self.outputs.quotas.lock().insert(route.key.clone(), quota);
+        }
         Ok(written)
     }
 }
@@ -584,12 +640,27 @@ impl Destinations for Attempt<'_> {
     type Handle = Handle;
 
     fn keys(&self) -> Vec<String> {
-        let keys: Vec<_> = self.routes().map(|route| route.key.clone()).collect();
+        let mut keys: Vec<_> = self.routes().map(|route| route.key.clone()).collect();
         // An edit has left the file without a destination. It must fail instead of counting as delivered.
         if keys.is_empty() && !self.config.routes.is_empty() && !self.has_only_markers() && self.served.is_empty() {
             return vec![String::new()];
         }
+
+        keys.extend(self.members.restored_keys());
         keys
+    }
+
+    fn is_group(&self, key: &str) -> bool {
+        self.group_route().is_some_and(|route| route.key == key)
+    }
+
+    async fn line_up(&self, key: &str, roster: &mut Roster) -> Result<Lineup, Fault> {
+        self.line_up_members(self.route(key)?, roster).boxed().await
+    }
+
+    fn explain_group(&self, faults: &[(u64, Fault)]) -> Option<Fault> {
+        self.yield_slot();
+        self.note_setbacks(faults)
     }
 
     fn in_doubt(&self, key: &str) -> InDoubt {
@@ -624,7 +695,8 @@ impl Destinations for Attempt<'_> {
             .map(|file| file.name.strip_prefix(b"/").unwrap_or(&file.name))
             .collect();
         let count = match &route.spec.partner_group {
-            Some(group) => self.line_up(route, group, &files).boxed().await?,
+            Some(_) if files.len() > 1 => return Err(unroutable(RoutingError::SeveralFiles)),
+            Some(_) => files.len() as u32,
             None => self.layout(route, files.len()).count() as u32,
         };
         let digest = short_hash(&names.join(&0));
@@ -637,16 +709,18 @@ impl Destinations for Attempt<'_> {
     }
 
     async fn reserve(&self, key: &str, index: u32, previous: Option<&Handle>) -> Result<Option<Handle>, Fault> {
+        self.members.check_route(key)?;
         let route = self.route(key)?;
-        if route.spec.partner_group.is_some() {
-            return self.reserve_for_next(key).boxed().await;
+        let dependency = self.dependency(key);
+        if member_of(key).is_some() {
+            self.check_available(&dependency)?;
         }
 
         let reserved = match self.output(route, index)? {
             Output::File(number) => self.reserve_file(route, number, previous).boxed().await,
             marker => self.reserve_marker(route, &marker).boxed().await,
         };
-        match self.watch(Dependency::Destination(key.to_owned()), &route.storage, reserved) {
+        match self.watch(dependency, &route.storage, reserved) {
             // Wait for a slot before a direct write is recorded, because every file that is recorded as being written
             // under its final name is in doubt after a crash.
             Ok(Some(handle)) if handle.is_direct() => self.slot.take().await.map(|()| Some(handle)),
@@ -664,7 +738,7 @@ impl Destinations for Attempt<'_> {
 
     async fn write(&self, key: &str, index: u32, _content: Content<'_>, handle: &Handle) -> Result<Handle, Fault> {
         let route = self.route(key)?;
-        let dependency = Dependency::Destination(key.to_owned());
+        let dependency = self.dependency(key);
         self.slot.take().await?;
         self.check_origin().boxed().await?;
         self.check_target(route, &handle.path)?;
@@ -673,12 +747,14 @@ impl Destinations for Attempt<'_> {
             Ok(()) => self.write_output(route, index, handle).boxed().await,
             Err(outage) => Err(outage),
         };
-        self.yield_slot();
+        if member_of(key).is_none() {
+            self.yield_slot();
+        }
 
-        *self.outputs.last_fault.lock() = written.as_ref().err().map(ToString::to_string);
+        self.outputs.note_result(key, &written);
         let may_arrive = |fault: &Fault| matches!(fault.kind, FaultKind::Unknown | FaultKind::Vanished);
         if written.as_ref().err().is_none_or(may_arrive) {
-            self.remember_delivery(route);
+            self.remember_delivery(self.configured_route(route));
         }
         self.watch(dependency, &handle.storage, written)
     }
@@ -688,21 +764,22 @@ impl Destinations for Attempt<'_> {
             return Ok(Completion::Published);
         }
 
-        self.check_partners(&Dependency::Destination(key.to_owned()))?;
+        let dependency = self.dependency(key);
+        self.check_partners(&dependency)?;
         self.check_origin().boxed().await?;
-        // A copy that waits for its publication would hold up the rest of its group.
+        // A member that is paused this late gets its copy, which would otherwise take up room in the record for weeks.
         if self.route(key)?.spec.partner_group.is_none() {
             self.check_target(self.route(key)?, &handle.path)?;
         }
 
-        let published = self.destination(key, handle.is_marker)?.publish(handle).boxed().await;
-        *self.outputs.quota.lock() = None;
-        *self.outputs.last_fault.lock() = published.as_ref().err().map(ToString::to_string);
-        self.watch(Dependency::Destination(key.to_owned()), &handle.storage, published)
+        let published = self.destination_of(key, handle)?.publish(handle).boxed().await;
+        self.outputs.quotas.lock().remove(key);
+        self.outputs.note_result(key, &published);
+        self.watch(dependency, &handle.storage, published)
     }
 
     async fn probe(&self, key: &str, handle: &Handle) -> Result<Probe, Fault> {
-        let dependency = Dependency::Destination(key.to_owned());
+        let dependency = self.dependency(key);
         self.check_available(&dependency)?;
 
         let doubt = self
@@ -718,7 +795,7 @@ impl Destinations for Attempt<'_> {
                 Probe::Published
             }),
             None if self.route(key)?.spec.mail.is_some() => Ok(Probe::Unknown),
-            None => self.destination(key, handle.is_marker)?.probe(handle).boxed().await,
+            None => self.destination_of(key, handle)?.probe(handle).boxed().await,
         };
         let probe = self.watch(dependency, &handle.storage, probed)?;
 
@@ -739,7 +816,7 @@ impl Destinations for Attempt<'_> {
             let file = self.describe_output(key, handle);
             let reason = doubt
                 .flatten()
-                .unwrap_or_else(|| match self.outputs.last_fault.lock().take() {
+                .unwrap_or_else(|| match self.outputs.last_faults.lock().remove(key) {
                     Some(fault) if handle.is_direct() || handle.sha256.is_some() => format!("{reason}: {fault}"),
                     _ => reason.to_string(),
                 });
@@ -761,9 +838,10 @@ impl Destinations for Attempt<'_> {
     }
 
     async fn completed(&self, key: &str, handle: &Handle, completion: Completion) {
-        self.run.note_available(&Dependency::Destination(key.to_owned()));
-
-        self.strike_off(key);
+        self.run.note_available(&self.dependency(key));
+        if let Some(group) = member_of(key).and_then(|_| self.group_route()) {
+            self.run.note_available(&Dependency::Destination(group.key.clone()));
+        }
 
         let mut file = self.describe_output(key, handle);
         match completion {

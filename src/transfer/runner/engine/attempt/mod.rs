@@ -1,9 +1,11 @@
 //! One attempt at one source path. It gives the delivery protocol its record, its source and its destinations.
 //!
-//! The protocol calls them one at a time through shared references. Each part keeps what it changes to itself.
+//! The protocol calls them through shared references, one at a time except for the members of a group. Each part keeps what
+//! it changes to itself.
 
 mod as2;
 mod destinations;
+mod doubt;
 mod group;
 mod mail;
 mod outcome;
@@ -131,7 +133,7 @@ impl<'a> Attempt<'a> {
             source.set_copy_place(place);
         }
 
-        let attempt = Self {
+        let mut attempt = Self {
             run,
             config,
             key: details.key(),
@@ -153,6 +155,7 @@ impl<'a> Attempt<'a> {
             members: Members::default(),
         };
         attempt.restore_recipient();
+        attempt.restore_members();
         attempt
     }
 
@@ -222,6 +225,11 @@ impl<'a> Attempt<'a> {
 
     /// Describes the delivery of the file to `target` at `route`.
     fn describe_delivery(&self, route: &Route, target: (&Name, &VirtualPath)) -> TransferredFile {
+        self.describe_at(route, route.spec.mail.is_none().then_some(target))
+    }
+
+    /// Describes the file for an event that is only about `route`.
+    fn describe_at(&self, route: &Route, target: Option<(&Name, &VirtualPath)>) -> TransferredFile {
         let mut labels = Vec::from_iter(self.routes().map(Route::label));
         let mut label = route.label();
         if let Some(member) = self.member_label(route) {
@@ -233,7 +241,7 @@ impl<'a> Attempt<'a> {
 
         TransferredFile {
             destination: Some(label),
-            ..self.describe_for(labels, route.spec.mail.is_none().then_some(target))
+            ..self.describe_for(labels, target)
         }
     }
 
@@ -285,7 +293,7 @@ impl<'a> Attempt<'a> {
             && fault.kind == FaultKind::Outage
         {
             self.has_noted_outage.store(true, Ordering::Relaxed);
-            if !self.awaits_recipient(&dependency) {
+            if self.concerns_other_files(&dependency, fault) {
                 self.run.note_outage(self.config, dependency, storage, fault);
             }
         } else if let Err(fault) = &result

@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 
 use super::Attempt;
 use crate::endpoint::{Handle, OpenFile, encode_version};
-use crate::engine::queue::{Dependency, Shown};
+use crate::engine::queue::{Dependency, Shown, Work};
 use crate::engine::triggers::Request;
 
 impl Attempt<'_> {
@@ -127,6 +127,14 @@ impl Attempt<'_> {
                 return self.end_hold(record).boxed().await.map(|()| Duration::ZERO);
             }
 
+            // The partners for which the file is held get no new attempts, so the next one ends in the same hold.
+            if self.has_resumed_member(&record).boxed().await {
+                let mut record = record;
+                record.hold = None;
+                record.roster.waiting = None;
+                return self.save(Some(&record)).await.map(|()| Duration::ZERO);
+            }
+
             let has_failed = record.hold == Some(Hold::Failed) && record.stage == Stage::Sending;
             let has_progress = record.has_progress();
             let outcome = self.protocol().resume(record).await?;
@@ -184,9 +192,20 @@ impl Attempt<'_> {
             && matches!(self.source.version(None).await, Ok(Some(version)) if version != record.version)
     }
 
+    /// Describes the file together with the reason of each partner of a group that lacks it.
+    pub(super) fn describe_stuck(&self) -> TransferredFile {
+        TransferredFile {
+            stuck: self.stuck_members(),
+            ..self.describe(None)
+        }
+    }
+
     pub(super) fn record_failure(&self, reason: &str, attempts: u32) {
+        self.record_failure_of(self.describe(None), reason, attempts);
+    }
+
+    pub(super) fn record_failure_of(&self, file: TransferredFile, reason: &str, attempts: u32) {
         tracing::warn!(path = %self.file.path, reason, "failed to transfer a file");
-        let file = self.describe(None);
         let reason = reason.to_owned();
         (self.run.node.record)(Event::TransferFailed { file, attempts, reason });
     }
@@ -205,7 +224,7 @@ impl Attempt<'_> {
     }
 
     pub fn record_retry(&self, reason: String, attempts: u32, delay: Duration) {
-        let file = self.describe(None);
+        let file = self.describe_stuck();
         let retry_at = self.run.node.clock.now() + delay;
         (self.run.node.record)(Event::TransferRetrying {
             file,
@@ -241,13 +260,22 @@ impl Attempt<'_> {
         let record = self.record.committed();
         let earlier = self.record.earlier.as_ref();
 
+        // A partner that was left out of this attempt may have been resumed during it.
+        if matches!(outcome, Outcome::Held(_)) && record.as_ref().is_some_and(|record| record.roster.waiting.is_some())
+        {
+            run.queue.push(self.key, Work::Resume);
+        }
+
         self.settle_copies(&outcome).boxed().await;
         match outcome {
             Outcome::Removed | Outcome::Kept => self.record_completion(),
             Outcome::Rejected { error } => {
                 run.status.count_failure();
                 tracing::warn!(path = %self.file.path, reason = error, "moved a file to the error folder");
-                let file = self.describe_moved();
+                let file = TransferredFile {
+                    stuck: self.stuck_members(),
+                    ..self.describe_moved()
+                };
                 let attempts = earlier.map_or(0, |record| record.attempts) + 1;
                 (run.node.record)(Event::TransferFailed {
                     file,
@@ -274,14 +302,19 @@ impl Attempt<'_> {
             Outcome::Gone { incomplete: true } => {
                 run.status.count_failure();
                 self.record_departure("the source changed or was removed before every destination had it");
+                self.look_for_new_name();
             }
-            Outcome::Held(Hold::Unreleased) => {}
-            Outcome::Held(hold) => {
+            Outcome::Held(Hold::Unreleased | Hold::Skipped) => {}
+            Outcome::Held(Hold::InDoubt) => {
+                if let Some(record) = record {
+                    self.conclude_doubt(&record).boxed().await?;
+                }
+            }
+            Outcome::Held(Hold::Failed) => {
                 run.status.count_failure();
-                if let Some(record) = record
-                    && hold == Hold::Failed
-                {
-                    self.record_failure(record.error.as_deref().unwrap_or_default(), record.attempts);
+                if let Some(record) = record {
+                    let reason = record.error.as_deref().unwrap_or_default();
+                    self.record_failure_of(self.describe_stuck(), reason, record.attempts);
                 }
             }
             Outcome::Retry { attempts, .. } if self.slot.was_refused() => {
@@ -311,12 +344,13 @@ impl Attempt<'_> {
                 let delay = self.wait_for_outage(attempts);
 
                 // Only an event of the file can say for which key or which partners it waits.
-                let is_news =
-                    earlier.and_then(|earlier| earlier.error.clone()) != record.and_then(|record| record.error);
+                let is_news = earlier
+                    .zip(record.as_ref())
+                    .is_none_or(|(earlier, record)| earlier.error != record.error || earlier.roster != record.roster);
                 let awaits_recipient = self
                     .keyed_recipient()
                     .is_some_and(|to| self.awaits_partner_at(&to.route));
-                if is_news && (has_unknown_key || awaits_recipient || self.members.has_stopped()) {
+                if is_news && (has_unknown_key || awaits_recipient || self.members.fault().is_some()) {
                     self.record_retry(fault.to_string(), attempts, delay);
                 }
                 return Ok(delay);
@@ -329,6 +363,13 @@ impl Attempt<'_> {
         }
 
         Ok(Duration::ZERO)
+    }
+
+    /// Requests a scan, because a file that is gone may have been renamed, and its new name waits for this record.
+    pub(super) fn look_for_new_name(&self) {
+        if self.config.spec.trigger.is_continuous() && !self.config.spec.paused {
+            self.run.request_scan();
+        }
     }
 
     /// Concludes an attempt that has met an outage. That of a disabled partner can last for weeks, so it must neither hold

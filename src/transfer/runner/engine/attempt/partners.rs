@@ -81,10 +81,13 @@ impl Attempt<'_> {
             .run
             .partners
             .check_target(&StoragePath::new(&route.storage, target));
-        checked.inspect_err(|_| {
-            self.has_noted_outage.store(true, Ordering::Relaxed);
-            self.partner_waits.destinations.lock().insert(route.key.clone());
-        })
+        checked.inspect_err(|_| self.note_stopped_partner(route))
+    }
+
+    /// Notes that the file waits at `route` only for a partner that is disabled or paused.
+    pub(super) fn note_stopped_partner(&self, route: &Route) {
+        self.has_noted_outage.store(true, Ordering::Relaxed);
+        self.partner_waits.destinations.lock().insert(route.key.clone());
     }
 
     /// Commits `fault` as the reason why the file waits, and ends the attempt without counting it.

@@ -36,18 +36,18 @@ pub(super) fn unroutable(error: RoutingError) -> Fault {
 }
 
 /// Returns whether `fault` is a lack of room, which concerns only one partner.
-pub(super) fn is_full(fault: &Fault) -> bool {
+fn is_full(fault: &Fault) -> bool {
     fault.kind == FaultKind::Outage && Obstacle::of(fault).unavailability.cause == Cause::Full
 }
 
 impl Attempt<'_> {
     /// Returns the recipient, if `key` is its destination and it is known.
     pub(super) fn recipient_at(&self, key: &str) -> Option<&Recipient> {
-        let recipient = self.members.recipient().or(self.recipient.get().map(Box::as_ref))?;
+        let recipient = self.members.recipient(key).or(self.recipient.get().map(Box::as_ref))?;
         (recipient.route.key == key).then_some(recipient)
     }
 
-    fn recipient_in(&self, route: &Route, partner: Name, folder: &StoragePath) -> Option<Recipient> {
+    pub(super) fn recipient_in(&self, route: &Route, partner: Name, folder: &StoragePath) -> Option<Recipient> {
         Some(Recipient {
             partner,
             endpoint: self.run.endpoint(&(self.run.node.views)(), &folder.storage)?,
@@ -57,19 +57,18 @@ impl Attempt<'_> {
 
     /// Returns the partner that the file's key names, once that is known.
     pub(super) fn keyed_recipient(&self) -> Option<&Recipient> {
-        let recipient = self.recipient.get()?;
-        recipient.route.spec.partner_key.is_some().then_some(recipient)
+        self.recipient.get().map(Box::as_ref)
     }
 
     /// Returns whether something has been written at `route`.
-    pub(super) fn has_begun_at(&self, route: &Route) -> bool {
+    fn has_begun_at(&self, route: &Route) -> bool {
         let progress = self.record.progress(&route.key);
-        progress.is_some_and(|at| at.done > 0 || at.step.is_some())
+        progress.is_some_and(|at| at.done > 0 || at.step.is_some() || at.was_in_doubt)
     }
 
     /// Continues with the recipient to which an earlier attempt has begun to deliver.
     pub(super) fn restore_recipient(&self) {
-        let has_begun = |route: &&Route| route.spec.finds_partners() && self.has_begun_at(route);
+        let has_begun = |route: &&Route| route.spec.partner_key.is_some() && self.has_begun_at(route);
 
         if let Some((partner, folder)) = self.record.recipient()
             && let Some(route) = self.config.routes.iter().find(has_begun)
@@ -206,15 +205,20 @@ impl Attempt<'_> {
         }
     }
 
-    /// Returns whether `dependency` is the recipient, and that is paused or disabled. The files of others go on.
-    pub(super) fn awaits_recipient(&self, dependency: &Dependency) -> bool {
+    /// Returns whether the outage `fault` of `dependency` is more than the pause of one recipient or the trouble of one copy.
+    pub(super) fn concerns_other_files(&self, dependency: &Dependency, fault: &Fault) -> bool {
+        if matches!(dependency, Dependency::MemberStorage(_)) {
+            return Obstacle::has_caused(fault);
+        }
+
         let recipient = self.recipient_of(dependency);
-        recipient.is_some_and(|recipient| self.run.partners.check(&recipient.route.spec).is_err())
+        recipient.is_none_or(|recipient| self.run.partners.check(&recipient.route.spec).is_ok())
     }
 
     /// Makes a lack of room at the recipient a failure of this file, because an outage would stop the files of all partners.
     pub(super) fn limit_to_file(&self, dependency: &Dependency, fault: Fault) -> Fault {
-        if is_full(&fault) && self.recipient_of(dependency).is_some() {
+        let is_partner = matches!(dependency, Dependency::MemberStorage(_)) || self.recipient_of(dependency).is_some();
+        if is_partner && is_full(&fault) {
             return Fault::new(FaultKind::Failed, fault);
         }
         fault

@@ -1,6 +1,6 @@
 //! The record of a file during an attempt: what was last committed, and the details that the next commit adds.
 
-use argosy_delivery::{Fenced, Progress, Record, Records, Stage};
+use argosy_delivery::{Fenced, Progress, Record, Records, Roster, Stage};
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::Attempt;
 use super::recipient::Recipient;
 use crate::endpoint::Handle;
-use crate::engine::ledger::{FileDetails, FileRow, GroupProgress, Published, Release, UnknownKey, json_length};
+use crate::engine::ledger::{FileDetails, FileRow, Published, Release, UnknownKey, json_length};
 
 /// The bytes of a record that the list for the script after the delivery may take.
 const MAX_DELIVERED_BYTES: usize = 8 * 1024;
@@ -19,6 +19,8 @@ pub(in crate::engine) struct FileRecord {
     /// The record as the attempt found it.
     pub earlier: Option<Record<Handle>>,
     committed: Mutex<Option<Record<Handle>>>,
+    /// The roster of the last record, which outlasts its removal.
+    roster: Mutex<Roster>,
     details: Mutex<FileDetails>,
 }
 
@@ -26,6 +28,7 @@ impl FileRecord {
     pub(super) fn new(details: FileDetails, earlier: Option<Record<Handle>>) -> Self {
         Self {
             committed: Mutex::new(earlier.clone()),
+            roster: Mutex::new(earlier.as_ref().map(|record| record.roster.clone()).unwrap_or_default()),
             earlier,
             details: Mutex::new(details),
         }
@@ -115,18 +118,8 @@ impl FileRecord {
         self.details.lock().unknown_key = key;
     }
 
-    /// Reads or changes the progress at the group whose destination is `key`, if its partners have been chosen.
-    pub(super) fn with_group<T>(&self, key: &str, action: impl FnOnce(&mut GroupProgress) -> T) -> Option<T> {
-        let mut details = self.details.lock();
-        details.group.as_mut().filter(|group| group.route == key).map(action)
-    }
-
-    pub(super) fn take_group(&self) -> Option<GroupProgress> {
-        self.details.lock().group.take()
-    }
-
-    pub(super) fn set_group(&self, group: GroupProgress) {
-        self.details.lock().group = Some(group);
+    pub(super) fn roster(&self) -> Roster {
+        self.roster.lock().clone()
     }
 
     pub(super) fn release(&self) -> Option<Release> {
@@ -195,7 +188,6 @@ impl Attempt<'_> {
         if record.stage == Stage::Kept {
             file.copy = None;
             file.recipient = None;
-            file.group = None;
             file.sequences.clear();
             file.remembered_by.clear();
         }
@@ -239,6 +231,10 @@ impl Records<Handle> for Attempt<'_> {
             .save_file_with(self.key, row.as_ref(), self.repeats.take_changes())
             .await;
         saved.map_err(|error| Fenced(error.to_string()))?;
+
+        if let Some(record) = record {
+            self.record.roster.lock().clone_from(&record.roster);
+        }
         let previous = std::mem::replace(&mut *self.record.committed.lock(), row.map(|row| row.record));
         if record.is_none() {
             if let Some(previous) = &previous {

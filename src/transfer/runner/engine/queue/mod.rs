@@ -14,6 +14,7 @@ use argosy_api::transfers::{ActiveFile, FileAction, FileState, MAX_ACTIVE_FILES,
 use argosy_delivery::{Fault, Record};
 use argosy_model::catalog::TransferRetry;
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::backoff;
 use parking_lot::Mutex;
@@ -84,6 +85,8 @@ pub(super) enum Dependency {
     Source,
     Steps,
     Destination(String),
+    /// A storage with the folders of some partners of a group. The others go on.
+    MemberStorage(Name),
 }
 
 /// An outage without its back-off, as it is reported and replicated.
@@ -208,6 +211,7 @@ impl Queue {
         let mut files = self.files.lock();
         files.outages.retain(|dependency, _| match dependency {
             Dependency::Destination(key) => config.routes.iter().any(|route| route.key == *key),
+            Dependency::MemberStorage(_) => config.has_group(),
             Dependency::Steps => !config.spec.steps.is_empty(),
             Dependency::Scan | Dependency::Source => true,
         });

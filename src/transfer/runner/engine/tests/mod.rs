@@ -1,6 +1,7 @@
 //! Tests of the engine against POSIX folders. The replicated state is a map whose commits a test can intercept.
 
 mod disabled_partners;
+mod groups;
 mod idle;
 mod jobs;
 mod loops;
