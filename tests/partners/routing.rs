@@ -2,10 +2,12 @@
 
 use std::fs;
 
+use argosy_storage::testing::Flavor;
 use serde_json::{Value, json};
 
 use super::archive::{await_output, json_of, run, start_with};
 use super::our_side::{collect, login, start_on_encrypted_bucket};
+use crate::storage::matrix::start_on_bucket;
 use crate::support::account::test_key;
 use crate::support::administrator::Administrator;
 use crate::support::{Cluster, concurrent_guard, eventually, limits, process};
@@ -183,7 +185,14 @@ fn group_does_not_wait_for_one_partner_and_each_gets_a_proof() {
             &Vec::from_iter(expected.iter().map(String::as_str)),
         )
     };
-    let id = await_states(["failed", "failed", "collected", "delivered"]);
+    let id = await_states(["failed", "waiting", "collected", "delivered"]);
+    let file = json_of(&cluster, &format!("file show {id}"));
+    let reason_of = |partner: &str| {
+        let mut deliveries = file["deliveries"].as_array().unwrap().iter();
+        deliveries.find(|to| to["recipient"] == partner).unwrap()["reason"].to_string()
+    };
+    assert!(reason_of("acme").contains("quota"), "{file}");
+    assert_eq!(reason_of("bolt"), r#""partner `bolt` is paused""#);
     await_output(
         &cluster,
         "alert list",
@@ -261,4 +270,133 @@ fn changed_group_neither_repeats_nor_drops_a_file() {
         .assert_ok()
         .stdout;
     assert_eq!(proof.matches("Handed on:").count(), 1, "{proof}");
+}
+
+#[test]
+fn renamed_file_is_delivered_once_all_partners_have_it() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme", "bolt"]);
+    change(&cluster, "acme", json!({"partner_groups": ["all"]}));
+    change(&cluster, "bolt", json!({"partner_groups": ["all"], "paused": true}));
+    let create = "transfer create prices --from files:/prices --to partner-group:all --after archive --wait";
+    run(&cluster, create).assert_ok();
+
+    drop_file(&cluster, "files:/prices", "draft.csv");
+    let states = ["partner-group:all/acme delivered", "partner-group:all/bolt waiting"];
+    let id = await_deliveries(&cluster, "prices", "draft.csv", &states);
+    run(&cluster, "file rename files:/prices/draft.csv final.csv").assert_ok();
+    run(&cluster, "partner resume bolt").assert_ok();
+
+    let states = ["partner-group:all/acme delivered", "partner-group:all/bolt delivered"];
+    await_deliveries(&cluster, "prices", "final.csv", &states);
+    assert_eq!(collect(&cluster, "bolt", "outbox/final.csv"), "draft.csv");
+    assert_eq!(collect(&cluster, "acme", "outbox/draft.csv"), "draft.csv");
+    await_output(&cluster, "file list --state collected", &id, true);
+    await_output(&cluster, "alert list", "no alerts", true);
+
+    // The proof for a partner outlasts it, and a successor of its name does not inherit it.
+    let deliveries = || {
+        let proof = run(&cluster, &format!("file proof {id} --partner bolt"))
+            .assert_ok()
+            .stdout;
+        let facts = proof.lines().take_while(|line| !line.starts_with("Issued"));
+        Vec::from_iter(facts.map(str::to_owned))
+    };
+    let before = deliveries();
+    assert!(before.iter().any(|line| line.ends_with(" by bolt")), "{before:?}");
+    run(&cluster, "partner delete bolt --yes").assert_ok();
+    assert_eq!(deliveries(), before);
+
+    eventually("the name to be free", limits::START, || {
+        let output = run(&cluster, "partner create bolt --via login --wait");
+        output.status.success().then_some(()).ok_or_else(|| output.combined())
+    });
+    let inherited = run(&cluster, &format!("file proof {id} --partner bolt")).combined();
+    assert!(!inherited.contains("/partners/bolt/outbox"), "{inherited}");
+}
+
+/// Routes by content and to a group in a tenant, while a partner outside it has the same identifier and group.
+fn assert_routes_within_a_tenant(cluster: &Cluster, storage: &str, attachment_bytes: usize) {
+    let key = test_key(0).with_extension("pub");
+    run(cluster, &format!("tenant create sales --folder {storage}:/sales")).assert_ok();
+    for (name, identifier) in [("sales.acme", "1"), ("sales.bolt", "2"), ("outsider", "1")] {
+        let tenant = if name == "outsider" { "" } else { "--tenant sales" };
+        let create = format!("partner create {name} {tenant} --key-file {} --wait", key.display());
+        run(cluster, &create).assert_ok();
+        change(
+            cluster,
+            name,
+            json!({"identifiers": [identifier], "partner_groups": ["all"]}),
+        );
+    }
+
+    let operator = Administrator::create(cluster, "sam", "--role operator --tenant sales");
+    for (name, to) in [("invoices", "partner-by:xml=Buyer/ID"), ("prices", "partner-group:all")] {
+        let create = format!("transfer create sales.{name} --tenant sales --from {storage}:/sales/{name} --to {to}");
+        run(cluster, &format!("{create} --after archive --wait")).assert_ok();
+    }
+
+    let attachment = format!("<Attachment>{}</Attachment>", "A".repeat(attachment_bytes));
+    let invoice = format!("<Invoice>{attachment}<Buyer><ID>1</ID></Buyer></Invoice>");
+    let mixed = format!("<Invoices><Buyer><ID>1</ID></Buyer>{attachment}<Buyer><ID>2</ID></Buyer></Invoices>");
+    for (name, content) in [("invoice.xml", &invoice), ("mixed.xml", &mixed)] {
+        let local = cluster.path(name);
+        fs::write(&local, content).unwrap();
+        run(
+            cluster,
+            &format!("file upload {} {storage}:/sales/invoices/", local.display()),
+        )
+        .assert_ok();
+    }
+    drop_file(cluster, &format!("{storage}:/sales/prices"), "prices.csv");
+
+    assert!(collect(cluster, "sales.acme", "outbox/invoice.xml") == invoice);
+    await_output(cluster, "alert list --cause failed", "is for two partners", true);
+    for partner in ["sales.acme", "sales.bolt"] {
+        assert_eq!(collect(cluster, partner, "outbox/prices.csv"), "prices.csv");
+    }
+
+    let states = ["acme", "bolt"].map(|name| format!("partner-group:all/sales.{name} collected"));
+    let id = await_deliveries(
+        cluster,
+        "sales.prices",
+        "prices.csv",
+        &states.each_ref().map(String::as_str),
+    );
+    let proof = operator
+        .api
+        .get(&format!("/api/v1/files/{id}/proof?partner=sales.bolt"))
+        .assert_ok()
+        .text();
+    assert!(
+        proof.contains(" by sales.bolt") && !proof.contains("sales.acme"),
+        "{proof}"
+    );
+
+    for partner in ["sales.acme", "sales.bolt", "outsider"] {
+        let listing = login(cluster, partner).sftp("ls outbox").assert_ok().stdout;
+        assert!(!listing.contains("outbox/"), "{partner}: {listing}");
+    }
+}
+
+#[test]
+fn files_stay_within_their_tenant_on_an_encrypted_bucket() {
+    let _guard = concurrent_guard();
+    assert_routes_within_a_tenant(&start_on_encrypted_bucket("routed-tenant"), "bucket", 100_000);
+}
+
+#[test]
+#[ignore = "full: large files"]
+fn key_is_found_at_the_end_of_a_large_invoice() {
+    let _guard = concurrent_guard();
+    assert_routes_within_a_tenant(&Cluster::start(1), "files", 50 << 20);
+}
+
+#[test]
+#[ignore = "full: three nodes and an object store"]
+fn files_reach_their_partners_on_encrypted_garage() {
+    let _guard = concurrent_guard();
+    let mut cluster = start_on_bucket(Flavor::Garage);
+    cluster.encrypt("files");
+    assert_routes_within_a_tenant(&cluster, "files", 100_000);
 }

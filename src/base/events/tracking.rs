@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Event;
+use crate::partners::RelatedPartner;
 
 /// What every event about a file says about its identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -357,6 +358,9 @@ pub struct Delivery {
     /// That partner of a group, or the one that the file's key has named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recipient: Option<Name>,
+    /// The partner that had the destination or else the transfer at that time. It is known only within a node.
+    #[serde(skip)]
+    pub partner: Option<RelatedPartner>,
     /// The state.
     pub state: TrackingState,
     /// Why the last attempt failed, or why the file was skipped.
@@ -405,6 +409,9 @@ pub struct Download {
     pub location: StoragePath,
     /// When the download ended.
     pub time: UnixMillis,
+    /// The partner of the account at that time. It is known only within a node.
+    #[serde(skip)]
+    pub partner: Option<RelatedPartner>,
 }
 
 /// One page of files, the newest first.

@@ -97,10 +97,6 @@ impl Indexed {
         for file in &self.failed {
             let mut transfers = BTreeSet::new();
             for (delivery, transfer) in deliveries(view, file, TrackingState::Failed) {
-                if is_superseded(file, delivery) {
-                    continue;
-                }
-
                 // Whether the file has a record is unknown while its transfer moves to another node.
                 if !runs.is_active(&delivery.transfer) || !transfers.insert(&delivery.transfer) {
                     continue;
@@ -222,19 +218,6 @@ fn deliveries<'a>(view: &'a View, file: &'a TrackedFile, state: TrackingState) -
     }
 
     found
-}
-
-/// Returns whether `file` has left the source of `delivery`, and the transfer has since taken it under another name.
-fn is_superseded(file: &TrackedFile, delivery: &Delivery) -> bool {
-    let source = &delivery.source.location;
-    let is_successor = |other: &Delivery| {
-        other.transfer == delivery.transfer
-            && other.destination == delivery.destination
-            && other.source.location != *source
-            && other.changed_at > delivery.changed_at
-    };
-
-    file.copies.iter().all(|copy| copy.location != *source) && file.deliveries.iter().any(is_successor)
 }
 
 /// Returns where a failed file is or was, unless its transfer reports it in `trouble` or a person has removed it.

@@ -19,7 +19,7 @@ use super::{limits, terms};
 use crate::tracking::{self, Update};
 
 /// Changes with the schema, the stored types and the terms. An index of another version is rebuilt.
-const VERSION: i64 = 15;
+const VERSION: i64 = 16;
 
 const SCHEMA: &str = "
     CREATE TABLE journals (

@@ -1,10 +1,13 @@
 //! What the index keeps about a file, and how its state follows from that.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_events::partners::{PartnerRole, RelatedPartner};
 use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, TrackedFile, Tracking, TrackingState};
-use argosy_events::{ArrivalRoute, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, TransferredFile};
+use argosy_events::{
+    ArrivalRoute, Attribution, Event, EventOutcome, FileVerb, Outcome, RecordedEvent, StuckMember, TransferredFile,
+};
 use argosy_model::catalog::{InDoubtRule, ObjectId, StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
 use argosy_model::hold::HoldReason;
@@ -216,6 +219,34 @@ impl TenantEntry {
     }
 }
 
+/// A download with the tenant and the partner of its event.
+#[derive(Debug, Serialize, Deserialize)]
+struct StoredDownload {
+    download: Download,
+    tenant: Option<ObjectId>,
+    partner: Option<RelatedPartner>,
+}
+
+impl StoredDownload {
+    /// Returns a key by which the latest download of a copy by an account comes first.
+    fn order(&self) -> impl Ord {
+        let Download {
+            account,
+            location,
+            time,
+            ..
+        } = &self.download;
+        (account, location, Reverse(time), self.tenant, &self.partner)
+    }
+
+    fn describe(&self) -> Download {
+        Download {
+            partner: self.partner.clone(),
+            ..self.download.clone()
+        }
+    }
+}
+
 /// The row of `files`. A file without an arrival, such as one that still has a temporary name, is not listed.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct FileRow {
@@ -229,8 +260,7 @@ pub(super) struct FileRow {
     /// The partners to which it belonged when an administrator moved it.
     pub former_owners: BTreeSet<ObjectId>,
     sha256: Option<(Stamp, Hex)>,
-    /// The downloads, each with the tenant of its event.
-    downloads: Vec<(Download, Option<ObjectId>)>,
+    downloads: Vec<StoredDownload>,
     /// One entry for each tenant that has handled the file.
     pub entries: Vec<TenantEntry>,
     /// The partners that its events concern.
@@ -280,7 +310,7 @@ impl FileRow {
 
     /// Iterates over the complete downloads.
     pub fn downloads(&self) -> impl Iterator<Item = &Download> {
-        self.downloads.iter().map(|(download, _)| download)
+        self.downloads.iter().map(|stored| &stored.download)
     }
 
     /// Returns the partner from which the file came.
@@ -393,13 +423,18 @@ impl FileRow {
                 account,
                 location,
                 time: stamp.time(),
+                partner: None,
             };
-            self.downloads.push((download, tenant));
-            self.downloads.sort_by(|(a, of_a), (b, of_b)| {
-                (&a.account, &a.location, b.time, of_a).cmp(&(&b.account, &b.location, a.time, of_b))
+            self.downloads.push(StoredDownload {
+                download,
+                tenant,
+                partner: recorded.attribution.main_partner(),
             });
-            self.downloads
-                .dedup_by(|(a, _), (b, _)| a.account == b.account && a.location == b.location);
+
+            self.downloads.sort_by(|a, b| a.order().cmp(&b.order()));
+            self.downloads.dedup_by(|a, b| {
+                a.download.account == b.download.account && a.download.location == b.download.location
+            });
             self.downloads.truncate(MAX_LISTED);
         }
     }
@@ -434,8 +469,8 @@ impl FileRow {
             return Ok(None);
         };
 
-        let downloads = self.downloads.iter().filter(|(_, tenant)| viewer.covers(*tenant));
-        let downloads = Vec::from_iter(downloads.map(|(download, _)| download.clone()));
+        let downloads = self.downloads.iter().filter(|stored| viewer.covers(stored.tenant));
+        let downloads = Vec::from_iter(downloads.map(StoredDownload::describe));
 
         let copies = Vec::from_iter(copies::of_file(db, id)?.into_iter().map(|placement| placement.copy));
 
@@ -448,7 +483,9 @@ impl FileRow {
             .iter()
             .filter(|pass| pass.is_visible_to(viewer))
             .filter(|pass| arrival.is_implied || !pass.is_obsolete(&passes, &copies));
-        let mut deliveries: Vec<_> = current.flat_map(Pass::deliveries).collect();
+        let mut deliveries: Vec<_> = current
+            .flat_map(|pass| pass.current_deliveries(&passes, &copies))
+            .collect();
 
         let mut last_downloads = BTreeMap::new();
         for download in &downloads {
@@ -548,6 +585,8 @@ struct Progress {
     held: Option<(Stamp, HoldReason, Option<String>)>,
     /// The partner that the file's key has last named.
     recipient: Option<(Stamp, Name)>,
+    /// The partner of the destination, or else that of the transfer.
+    partner: Option<(Stamp, RelatedPartner)>,
 }
 
 impl Progress {
@@ -578,6 +617,17 @@ impl Progress {
             Event::TransferFailed { reason, .. } => keep_max(&mut self.trouble, report(Failed, reason)),
             _ => {}
         }
+    }
+
+    /// Adds what an event about a whole group says about this member.
+    fn add_setback(&mut self, event: &Event, member: &StuckMember, stamp: Stamp) {
+        let has_failed = matches!(event, Event::TransferFailed { .. }) && !member.waits;
+        let state = if has_failed {
+            TrackingState::Failed
+        } else {
+            TrackingState::Waiting
+        };
+        keep_max(&mut self.trouble, Report(stamp, state, Some(member.reason.clone())));
     }
 
     fn add_delivery(&mut self, file: &TransferredFile, report: Report) {
@@ -658,9 +708,13 @@ impl Pass {
             }
             _ => {}
         }
+
+        let stuck = BTreeMap::from_iter(file.stuck.iter().map(|member| (&member.destination, member)));
         for name in &file.destinations {
             let progress = self.destinations.entry(name.clone()).or_default();
-            if file.destination.as_ref().is_none_or(|only| only == name) {
+            if let Some(member) = stuck.get(name) {
+                progress.add_setback(event, member, stamp);
+            } else if file.destination.as_ref().is_none_or(|only| only == name) {
                 progress.add(event, file, stamp);
                 if let Some(recipient) = &file.recipient
                     && TransferDestination::is_key_label(name)
@@ -668,6 +722,18 @@ impl Pass {
                     keep_max(&mut progress.recipient, (stamp, recipient.clone()));
                 }
             }
+        }
+    }
+
+    /// Notes whose destination an event about `file` concerns. The configuration no longer says that after a deletion.
+    pub fn add_partner(&mut self, file: &TransferredFile, attribution: &Attribution, stamp: Stamp) {
+        let recipient = attribution.partner_in_role(PartnerRole::Recipient).cloned();
+
+        if let Some(name) = &file.destination
+            && let Some(partner) = recipient.or_else(|| attribution.main_partner())
+        {
+            let progress = self.destinations.entry(name.clone()).or_default();
+            keep_max(&mut progress.partner, (stamp, partner));
         }
     }
 
@@ -698,10 +764,12 @@ impl Pass {
 
     fn deliveries(&self) -> Vec<Delivery> {
         let (_, since, wanted) = self.wanted.clone().unwrap_or_default();
-        let shown = self
-            .destinations
-            .iter()
-            .filter(|(name, at)| wanted.contains(name) || at.done.is_some() || at.resent.is_some());
+        let wanted = BTreeSet::from_iter(wanted);
+        let shown = self.destinations.iter().filter(|(name, at)| {
+            let is_member = TransferDestination::split_member_label(name).is_some();
+            // The events of one member of a group do not name the others.
+            at.done.is_some() || at.resent.is_some() || is_member && at.doubt.is_some() || wanted.contains(*name)
+        });
         let describe = |(name, at): (&String, &Progress)| {
             let mut report =
                 self.report(at)
@@ -725,6 +793,7 @@ impl Pass {
                     Some((_, member)) => member.parse().ok(),
                     None => at.recipient.clone().map(|(_, recipient)| recipient),
                 },
+                partner: at.partner.clone().map(|(_, partner)| partner),
                 state,
                 reason,
                 awaits_release: hold.is_some(),
@@ -746,16 +815,64 @@ impl Pass {
             }
         };
 
-        // The partners of a group say all that its completion does.
-        let members = self
-            .destinations
-            .keys()
-            .filter_map(|name| TransferDestination::split_member_label(name));
-        let groups = BTreeSet::from_iter(members.map(|(group, _)| group));
-        let is_summary = |delivery: &Delivery| {
-            delivery.state == TrackingState::Delivered && groups.contains(delivery.destination.as_str())
-        };
-        shown.map(describe).filter(|delivery| !is_summary(delivery)).collect()
+        let mut deliveries = Vec::from_iter(shown.map(describe));
+
+        // The partners of a group say all that its completion does, and why it is held.
+        let group_of = |name: &str| Some(TransferDestination::split_member_label(name)?.0.to_owned());
+        let groups = BTreeSet::from_iter(self.destinations.keys().filter_map(|name| group_of(name.as_str())));
+        let doubts = deliveries
+            .iter()
+            .filter(|delivery| delivery.state == TrackingState::InDoubt);
+        let held = BTreeSet::from_iter(doubts.filter_map(|delivery| group_of(delivery.destination.as_str())));
+
+        deliveries.retain(|delivery| match delivery.state {
+            TrackingState::Delivered => !groups.contains(&delivery.destination),
+            _ => !held.contains(&delivery.destination),
+        });
+        deliveries
+    }
+
+    /// Returns the deliveries, without the unfinished ones if the transfer has since taken the file under another name.
+    fn current_deliveries(&self, all: &[Self], copies: &[FileCopy]) -> Vec<Delivery> {
+        let mut deliveries = self.deliveries();
+        let is_unfinished =
+            |delivery: &Delivery| delivery.state <= TrackingState::Waiting && delivery.delivered_at.is_none();
+
+        if deliveries.iter().any(is_unfinished)
+            && !self.has_source(copies)
+            && all.iter().any(|other| other.continues(self))
+        {
+            deliveries.retain(|delivery| !is_unfinished(delivery));
+        }
+        deliveries
+    }
+
+    /// Returns whether this pass has the content of `earlier` under another name. The parts of an archive share one ID.
+    fn continues(&self, earlier: &Self) -> bool {
+        let is_same_size = self
+            .size
+            .zip(earlier.size)
+            .is_some_and(|((_, own), (_, its))| own == its);
+        let hashes = self.sha256.as_ref().zip(earlier.sha256.as_ref());
+
+        self.transfer == earlier.transfer
+            && self.source != earlier.source
+            && is_same_size
+            && hashes.is_none_or(|((_, own), (_, its))| own == its)
+            && self.last_event() > earlier.last_event()
+            && (self.completed.is_some() || self.has_started())
+    }
+
+    fn last_event(&self) -> Option<Stamp> {
+        self.wanted.as_ref().map(|(_, stamp, _)| *stamp).max(self.completed)
+    }
+
+    /// Returns whether the file is still in the source, or where its failure has put it.
+    fn has_source(&self, copies: &[FileCopy]) -> bool {
+        let moved_to = self.moved_to.as_ref().map(|(_, to)| to);
+        copies
+            .iter()
+            .any(|copy| copy.location == self.source || Some(&copy.location) == moved_to)
     }
 
     fn is_visible_to(&self, viewer: &Viewer) -> bool {
@@ -801,17 +918,12 @@ impl Pass {
             return true;
         }
 
-        let is_there = |copy: &FileCopy| {
-            copy.location == self.source || self.moved_to.as_ref().is_some_and(|(_, to)| *to == copy.location)
-        };
         let is_waiting = self
             .deliveries()
             .iter()
             .all(|delivery| delivery.state == TrackingState::Waiting);
         // The file was withdrawn, or has been taken under another name.
-        !self.is_batch()
-            && !copies.iter().any(is_there)
-            && (is_waiting || others.any(|other| other.wanted > self.wanted))
+        !self.is_batch() && !self.has_source(copies) && (is_waiting || others.any(|other| other.wanted > self.wanted))
     }
 
     fn is_batch(&self) -> bool {

@@ -99,7 +99,7 @@ impl<'a> Update<'a> {
             let file = self.file(id)?;
             file.first = file.first.min(key);
             file.row.add_partners(&partners, tenant);
-            self.add_to_pass(id, event, tenant, stamp)?;
+            self.add_to_pass(id, recorded, stamp)?;
         }
 
         self.file(id)?.row.add(recorded, stamp, key);
@@ -107,17 +107,15 @@ impl<'a> Update<'a> {
     }
 
     /// Notes what a transfer has done with the file `id`.
-    fn add_to_pass(
-        &mut self,
-        id: &str,
-        event: &Event,
-        tenant: Option<ObjectId>,
-        stamp: Stamp,
-    ) -> Result<(), IndexError> {
+    fn add_to_pass(&mut self, id: &str, recorded: &RecordedEvent, stamp: Stamp) -> Result<(), IndexError> {
+        let RecordedEvent { event, attribution } = recorded;
+        let tenant = attribution.tenant_id;
+
         if let Some(file) = event.transferred_file() {
             let pass = self.pass(id, &file.transfer, &file.location())?;
             pass.tenants.insert(tenant);
             pass.add(event, file, stamp);
+            pass.add_partner(file, attribution, stamp);
         } else if let Event::TransferStep {
             transfer,
             storage,

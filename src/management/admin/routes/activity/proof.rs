@@ -6,8 +6,10 @@ use argosy_api::files::{Delivery, GetProof, Proof, TrackedFile, TrackingState};
 use argosy_api::{Problem, ProblemCode};
 use argosy_crypto::host_key::sign;
 use argosy_crypto::keys::line_fingerprint;
+use argosy_events::partners::{PartnerFilter, PartnerRole, RelatedPartner};
 use argosy_events::prose::format_time;
-use argosy_model::catalog::{HostKey, Kind, Object, ObjectKey, Secret, StoragePath, View};
+use argosy_events::tracking::Download;
+use argosy_model::catalog::{HostKey, Kind, Object, ObjectKey, Secret, View};
 use argosy_model::ids::Name;
 use argosy_util::text::visible;
 
@@ -97,6 +99,48 @@ fn result(file: &TrackedFile, delivery: &Delivery) -> String {
     }
 }
 
+/// The partner for which a proof is issued. The events say what was its own, because the configuration may have changed.
+struct Party<'a> {
+    view: &'a View,
+    name: &'a Name,
+    /// Selects no earlier partner of that name.
+    filter: PartnerFilter,
+}
+
+impl<'a> Party<'a> {
+    fn new(view: &'a View, name: &'a Name) -> Self {
+        let filter = PartnerFilter::new(name.as_str(), view);
+        Self { view, name, filter }
+    }
+
+    fn is(&self, partner: &RelatedPartner) -> bool {
+        self.filter.matches(partner.id, partner.name.as_str())
+    }
+
+    fn has_received(&self, delivery: &Delivery) -> bool {
+        let Some(recorded) = &delivery.partner else {
+            return is_for(self.view, delivery, self.name);
+        };
+        // The outgoing folder of a partner need not be its own.
+        if let Some(recipient) = delivery.recipient.as_ref().filter(|name| **name != recorded.name) {
+            return recipient == self.name;
+        }
+
+        // The event of a transfer without a partner names the sender, who need not learn where its file went.
+        let transfer = self.view.transfers.get(&delivery.transfer);
+        let is_ours = transfer.is_some_and(|transfer| transfer.spec.partner.is_none());
+        self.is(recorded)
+            && (recorded.role == PartnerRole::Recipient || !is_ours || is_for(self.view, delivery, self.name))
+    }
+
+    fn has_made(&self, download: &Download) -> bool {
+        match &download.partner {
+            Some(partner) => self.is(partner),
+            None => (self.view.partner_at(&download.location)).is_some_and(|owner| owner.name == *self.name),
+        }
+    }
+}
+
 /// Describes `file`, and its deliveries to `partner` or to all.
 fn statement(view: &View, file: &TrackedFile, partner: Option<&Name>) -> Result<Vec<String>, Problem> {
     let is_sender = partner.is_none() || partner == file.from_partner.as_ref();
@@ -104,9 +148,9 @@ fn statement(view: &View, file: &TrackedFile, partner: Option<&Name>) -> Result<
     let mut downloads = Vec::from_iter(&file.downloads);
 
     if let Some(partner) = partner {
-        let is_own = |location: &StoragePath| view.partner_at(location).is_some_and(|owner| owner.name == *partner);
-        deliveries.retain(|delivery| is_for(view, delivery, partner));
-        downloads.retain(|download| is_own(&download.location));
+        let party = Party::new(view, partner);
+        deliveries.retain(|delivery| party.has_received(delivery));
+        downloads.retain(|download| party.has_made(download));
 
         if deliveries.is_empty() && downloads.is_empty() && !is_sender {
             let detail = format!("the file neither came from partner `{partner}` nor went to it");
