@@ -99,7 +99,7 @@ fn result(file: &TrackedFile, delivery: &Delivery) -> String {
     }
 }
 
-/// The partner for which a proof is issued. The events say what was its own, because the configuration may have changed.
+/// The partner for which a proof is issued. The events determine its deliveries, because objects may have been deleted.
 struct Party<'a> {
     view: &'a View,
     name: &'a Name,

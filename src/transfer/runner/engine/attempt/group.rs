@@ -239,7 +239,7 @@ impl Attempt<'_> {
 
         let present = self.pending_partners(view, route, roster);
         if present.is_empty() && !roster.pending.is_empty() && roster.served.is_empty() {
-            // Nobody would have the file. A retry chooses anew.
+            // Nobody would have the file. A retry chooses again.
             *roster = Roster::default();
             return Err(RoutingError::LeftGroup(group.clone()));
         }
