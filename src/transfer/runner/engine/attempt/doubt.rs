@@ -71,8 +71,9 @@ impl Attempt<'_> {
             return Ok(());
         };
 
-        let earlier = record.error.replace(REPLACED.to_owned());
-        if earlier == record.error {
+        let earlier = record.clone();
+        record.error = Some(REPLACED.to_owned());
+        if record == earlier {
             return Ok(());
         }
         self.save(Some(&record)).await

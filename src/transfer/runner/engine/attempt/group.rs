@@ -333,10 +333,10 @@ impl Attempt<'_> {
     /// Returns whether `record` is held because of some partners, and others need no longer be left out.
     pub(super) async fn has_resumed_member(&self, record: &Record<Handle>) -> bool {
         let is_held = matches!(record.hold, Some(Hold::Failed | Hold::InDoubt)) && record.stage == Stage::Sending;
-        let Some(route) = self
-            .group_route()
-            .filter(|_| is_held && record.roster.waiting.is_some())
-        else {
+        if !is_held || record.roster.waiting.is_none() {
+            return false;
+        }
+        let Some(route) = self.group_route() else {
             return false;
         };
 
