@@ -1,6 +1,9 @@
 //! What a migration does to files, and when it declares a key unused.
 
+use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::archive::{ArchiveEntry, ArchiveReason, day_of};
 use argosy_storage::encrypted::KeySource;
+use argosy_vfs::archive::ArchiveSearch;
 
 use super::*;
 use crate::wrapping::key_id;
@@ -40,6 +43,49 @@ async fn enabling_encryption_rewrites_plain_files_and_serves_them_meanwhile() {
     let stored = fs::read(fixture.on_disk("root/deep/file")).unwrap();
     assert!(!stored.windows(CONTENT.len()).any(|window| window == CONTENT));
     assert_eq!(fixture.read("files", "/deep/file").await.unwrap(), CONTENT);
+}
+
+#[tokio::test]
+async fn archived_file_keeps_its_time() {
+    let fixture = Fixture::new();
+    fixture.put_storage("files", "root", false).await;
+    let root = StoragePath::new(&name("files"), &VirtualPath::root());
+    let entry = ArchiveEntry {
+        day: day_of(fixture.node.clock.now()),
+        owner: None,
+        original: StoragePath::new(&root.storage, &path("/file")),
+        base: root,
+        tracking_id: None,
+        serial: 1,
+        reason: ArchiveReason::Deleted,
+        account: None,
+    };
+    fixture.write_on_disk(&format!("root{}", entry.location().unwrap().path), CONTENT);
+
+    let search = ArchiveSearch {
+        limit: 10,
+        ..ArchiveSearch::default()
+    };
+    let archive = fixture.vfs.admin_files();
+    let before = archive.search_archive(&search, &|_| true, &|_| true).await.files;
+    assert_eq!(before.len(), 1);
+
+    // The copy must get another time than the original.
+    loop {
+        fixture.write_on_disk("root/clock", CONTENT);
+        let written = fixture.caller("files").attributes(&path("/clock")).await.unwrap();
+        if written.changed > before[0].time {
+            break;
+        }
+    }
+
+    fixture.put_storage("files", "root", true).await;
+    fixture.settle().await;
+    assert_eq!(fixture.migrate(MigrationMode::Check).await.unwrap().rewritten_files, 2);
+    assert_eq!(
+        archive.search_archive(&search, &|_| true, &|_| true).await.files,
+        before
+    );
 }
 
 #[tokio::test]

@@ -278,7 +278,7 @@ impl Walk<'_> {
                 return Ok(None);
             };
 
-            self.current = match self.archive.caller.list_sizes(&folder).await {
+            self.current = match self.archive.caller.list(&folder).await {
                 Err(VfsError::NotFound | VfsError::NotFolder) => None,
                 entries => Some(Listing {
                     entries: entries?,
