@@ -4,12 +4,13 @@ use std::ops::Range;
 
 use argosy_util::percent;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::Method;
+use http::{Method, StatusCode};
 
 use super::client::{Client, ObjectError, ObjectVersion, Provider};
 use super::limits::{CONCURRENT_PART_COPIES, COPY_PART_BYTES, MAX_COPY_BYTES, MAX_PARTS};
 use super::multipart::{Current, Multipart};
-use super::request::{Condition, RawRequest};
+use super::request::{Condition, RawRequest, RawResponse};
+use super::wire;
 
 /// The headers that a copy in parts must set itself, besides user metadata.
 pub(super) const CONTENT_HEADERS: [&str; 5] = [
@@ -70,13 +71,39 @@ impl Client {
         request.header(location, &path).header(condition, &source.etag)
     }
 
+    /// Returns the tags of `source` in the form of `x-amz-tagging`. `head` is the response to its `HEAD` request.
+    async fn tags(&self, source: &ObjectVersion, head: &RawResponse) -> Result<String, ObjectError> {
+        // Not every store counts the tags in that response, but a further request would slow down each small rename.
+        let is_tagged = !matches!(head.header("x-amz-tagging-count"), "" | "0");
+        if !is_tagged && source.size <= COPY_PART_BYTES {
+            return Ok(String::new());
+        }
+
+        let request = RawRequest::new(Method::GET, &source.key).query("tagging", "");
+        let document = match self.send(request).await {
+            // The store has no tags, or the bucket's policy keeps Argosy from knowing of any.
+            Err(error) if error.has_status(StatusCode::NOT_IMPLEMENTED) => return Ok(String::new()),
+            Err(ObjectError::Denied { .. }) if !is_tagged => return Ok(String::new()),
+            response => response?,
+        };
+
+        let encode = |tag: &str, name| percent::encode_bytes(wire::text(tag, name).unwrap_or_default().as_bytes());
+        let pair = |tag| format!("{}={}", encode(tag, "Key"), encode(tag, "Value"));
+        let document = document.text();
+        Ok(Vec::from_iter(wire::elements(&document, "Tag").map(pair)).join("&"))
+    }
+
     async fn copy_in_parts(&self, source: &ObjectVersion, put: &RawRequest) -> Result<String, ObjectError> {
         let target = &put.key;
         let Current { object, response, .. } = self.current(&source.key).await?.ok_or(ObjectError::NotFound)?;
         if object.etag != source.etag {
             return Err(ObjectError::Precondition);
         }
-        let with_metadata = |request| {
+        let tags = self.tags(source, &response).await?;
+        let with_metadata = |mut request: RawRequest| {
+            if !tags.is_empty() {
+                request = request.header("x-amz-tagging", &tags);
+            }
             let names = response.headers.keys().map(|name| name.as_str());
             let kept = names.filter(|name| CONTENT_HEADERS.contains(name) || name.starts_with("x-amz-meta-"));
             kept.fold(self.creating(request), |request, name| {

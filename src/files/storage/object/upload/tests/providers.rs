@@ -154,6 +154,37 @@ async fn parts_for_r2_have_one_size() {
 
 #[tokio::test]
 #[ignore = "needs MinIO"]
+async fn copy_in_parts_keeps_the_tags() {
+    let [node, _] = nodes(Flavor::Minio);
+    let tagging = [("tagging", "")];
+    let tags = [
+        "<Key>cost center</Key><Value>a+b=c/d</Value>",
+        "<Key>empty</Key><Value></Value>",
+    ];
+    let document = format!(
+        "<Tagging><TagSet><Tag>{}</Tag></TagSet></Tagging>",
+        tags.join("</Tag><Tag>")
+    );
+
+    // This store copies in parts above a size, and at any size if the target must not exist.
+    for (size, overwrite) in [(PART + 1, true), (1, false), (0, false)] {
+        let target = format!("copy-{size}");
+        node.bucket.put("source", &vec![7; size]);
+        let (status, _) = node
+            .bucket
+            .request("PUT", "source", &tagging, document.as_bytes())
+            .unwrap();
+        assert_eq!(status, 200);
+
+        node.rename("source", &target, overwrite).await.unwrap();
+        let (_, found) = node.bucket.request("GET", &target, &tagging, b"").unwrap();
+        let found = String::from_utf8(found).unwrap();
+        assert!(tags.iter().all(|tag| found.contains(tag)), "{size}: {found}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
 async fn test_of_a_store_names_what_it_lacks() {
     for flavor in [Flavor::Minio, Flavor::coordinated()] {
         let [node, _] = nodes(flavor);
