@@ -3,22 +3,30 @@
 mod algorithm;
 mod armor;
 mod key;
+mod protected;
 mod read;
 mod signature;
 
+use std::cell::Cell;
 use std::io::{self, Read, Write};
 
 use getrandom::SysRng;
 use getrandom::rand_core::UnwrapErr;
 use jiff::Timestamp;
-use pgp::composed::{ArmorOptions, DetachedSignature, Encryption, MessageBuilder};
+use pgp::armor::BlockType;
+use pgp::composed::{ArmorOptions, DetachedSignature, Esk, MessageBuilder, RawSessionKey};
 use pgp::crypto::sym::SymmetricKeyAlgorithm;
+use pgp::packet::PublicKeyEncryptedSessionKey;
 use pgp::ser::Serialize;
 use pgp::types::{Password, SigningKey};
 
 pub use self::key::{Key, KeyAlgorithm, KeyError, KeyUse, algorithms, is_rsa};
+use self::protected::Encryptor;
 pub use self::read::{ReadOptions, read_message};
 use crate::{Rejection, TransformError};
+
+/// The cipher of [`Encryptor`].
+const CIPHER: SymmetricKeyAlgorithm = SymmetricKeyAlgorithm::AES256;
 
 /// How a message is written.
 #[derive(Clone, Copy)]
@@ -47,40 +55,81 @@ pub fn write_message(
 /// Not generic, because each type of reader or writer would compile every cipher again.
 fn write_message_dyn(
     input: &mut dyn Read,
-    output: &mut dyn Write,
+    mut output: &mut dyn Write,
     options: WriteOptions<'_>,
 ) -> Result<(), TransformError> {
-    let mut builder = MessageBuilder::from_reader("", input);
+    let mut builder = MessageBuilder::from_reader("", &mut *input as &mut dyn Read);
     if let Some(signer) = options.signer {
         let key = signer.signing_key(options.now)?;
         builder.sign(key, Password::empty(), key.hash_alg());
     }
-    if options.recipients.is_empty() {
-        return finish(builder, output, options.armor);
-    }
-    let mut builder = builder.seipd_v1(&mut system_rng(), SymmetricKeyAlgorithm::AES256);
-    for recipient in options.recipients {
-        let subkey = recipient.encryption_subkey(options.now);
-        let added = match subkey.map_err(|problem| recipient.error(problem))? {
-            Some(subkey) => builder.encrypt_to_key(&mut system_rng(), subkey),
-            None => builder.encrypt_to_key(&mut system_rng(), &recipient.public),
-        };
-        added.map_err(|error| recipient.error(error.into()))?;
-    }
-    finish(builder, output, options.armor)
+
+    let session_key = CIPHER.new_session_key(&mut system_rng());
+    let recipients = options.recipients.iter();
+    let encrypted_keys = recipients.map(|recipient| encrypt_session_key(&session_key, recipient, options.now));
+    let message = Message {
+        encrypted_keys: encrypted_keys.collect::<Result<_, _>>()?,
+        session_key,
+        content: Cell::new(Some(builder)),
+    };
+
+    let written = if options.armor {
+        pgp::armor::write(&message, BlockType::Message, &mut output, None, true)
+    } else {
+        message.write_to(output)
+    };
+    written.map_err(io::Error::other)?;
+    Ok(output.flush()?)
 }
 
-fn finish<R: Read, E: Encryption>(
-    builder: MessageBuilder<'_, R, E>,
-    output: impl Write,
-    armor: bool,
-) -> Result<(), TransformError> {
-    let written = if armor {
-        builder.to_armored_writer(&mut system_rng(), ArmorOptions::default(), output)
-    } else {
-        builder.to_writer(&mut system_rng(), output)
+fn encrypt_session_key(session_key: &RawSessionKey, recipient: &Key, now: Timestamp) -> Result<Esk, TransformError> {
+    let subkey = recipient.encryption_subkey(now);
+    let random = &mut system_rng();
+    let packet = match subkey.map_err(|problem| recipient.error(problem))? {
+        Some(subkey) => PublicKeyEncryptedSessionKey::from_session_key_v3(random, session_key, CIPHER, subkey, false),
+        None => {
+            PublicKeyEncryptedSessionKey::from_session_key_v3(random, session_key, CIPHER, &recipient.public, false)
+        }
     };
-    Ok(written.map_err(io::Error::other)?)
+    let packet = packet.map_err(|error| recipient.error(error.into()))?;
+    Ok(Esk::PublicKeyEncryptedSessionKey(packet))
+}
+
+/// A message whose content has yet to be read, so that it can be written only once.
+struct Message<'a> {
+    /// The session key for each recipient. Without any, the content is not encrypted.
+    encrypted_keys: Vec<Esk>,
+    session_key: RawSessionKey,
+    content: Cell<Option<MessageBuilder<'a, &'a mut dyn Read>>>,
+}
+
+impl Message<'_> {
+    fn write_to(&self, mut output: &mut dyn Write) -> pgp::errors::Result<()> {
+        let content = self.content.take();
+        let content = content.ok_or_else(|| io::Error::other("the message has been written already"))?;
+        if self.encrypted_keys.is_empty() {
+            return content.to_writer(&mut system_rng(), output);
+        }
+
+        for key in &self.encrypted_keys {
+            key.to_writer(&mut output)?;
+        }
+        let mut encryptor = Encryptor::new(output, self.session_key.as_ref())?;
+        content.to_writer(&mut system_rng(), &mut encryptor as &mut dyn Write)?;
+        Ok(encryptor.finish()?)
+    }
+}
+
+/// The library writes armor only for this trait.
+impl Serialize for Message<'_> {
+    fn to_writer<W: Write>(&self, output: &mut W) -> pgp::errors::Result<()> {
+        self.write_to(output)
+    }
+
+    /// The length is not known, and armor does not need it.
+    fn write_len(&self) -> usize {
+        0
+    }
 }
 
 /// Writes a detached signature of `input`. `signer` must be valid at `now`.

@@ -18,6 +18,7 @@ use pgp::types::{DecryptionKey, EskType, PacketLength, Password, PkeskVersion, S
 
 use super::algorithm::{check_support, describe};
 use super::armor::{Armor, Block, is_binary, is_filler};
+use super::protected::{self, Cfb, Decryptor};
 use super::signature::Signatures;
 use super::{Key, invalid, unsupported};
 use crate::{CHUNK_BYTES, Rejection, TransformError, quote};
@@ -268,7 +269,7 @@ impl<'a> MessageReader<'a, '_> {
         }
     }
 
-    fn decrypt(&mut self, body: Body<'_>, layer: Layer) -> Result<(), TransformError> {
+    fn decrypt(&mut self, mut body: Body<'_>, layer: Layer) -> Result<(), TransformError> {
         if self.keys.is_empty() {
             return Err(Rejection::Encrypted.into());
         }
@@ -276,6 +277,15 @@ impl<'a> MessageReader<'a, '_> {
             return Err(unsupported("encryption inside another layer", "sign first and encrypt once").into());
         }
         let session_key = self.session_key()?;
+
+        if body.packet_header().tag() == Tag::SymEncryptedProtectedData
+            && body.fill_buf().map_err(unreadable)?.first() == Some(&protected::VERSION)
+            && let Some(cipher) = Cfb::decryption(&session_key)
+        {
+            body.consume(1);
+            return self.read_inner_layer(&mut Decryptor::new(&mut body, cipher), Layer::Decrypted);
+        }
+
         let mut options = DecryptionOptions::new()
             .enable_gnupg_aead()
             .set_seipdv1_read_mode(Seipdv1ReadMode::Streaming);

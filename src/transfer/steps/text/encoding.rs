@@ -1,7 +1,5 @@
 //! The character sets.
 
-use std::collections::BTreeMap;
-
 use argosy_model::catalog::Charset;
 
 /// The Latin-1 code of each byte of IBM code page 37.
@@ -29,8 +27,8 @@ pub(super) enum Encoding {
     Utf16 {
         is_big_endian: bool,
     },
-    /// The character of each byte, and the reverse.
-    SingleByte(Vec<Option<char>>, BTreeMap<char, u8>),
+    /// The character of each byte, and the byte of each code point up to the highest of those.
+    SingleByte(Vec<Option<char>>, Vec<Option<u8>>),
 }
 
 /// Returns the bytes in which a character set differs from Latin-1 or from code page 37, and their characters.
@@ -98,10 +96,14 @@ impl Encoding {
             .into_iter()
             .map(|character| is_assigned(&character).then_some(character))
             .collect();
-        let pairs = characters.iter().zip(0..=u8::MAX);
-        let bytes = pairs
-            .filter_map(|(character, byte)| character.map(|character| (character, byte)))
-            .collect();
+
+        let highest = characters.iter().flatten().max();
+        let mut bytes = vec![None; highest.map_or(0, |highest| *highest as usize + 1)];
+        for (character, byte) in characters.iter().zip(0..=u8::MAX) {
+            if let Some(character) = character {
+                bytes[*character as usize] = Some(byte);
+            }
+        }
         Self::SingleByte(characters, bytes)
     }
 
@@ -138,10 +140,19 @@ impl Encoding {
         std::iter::from_fn(move || Some(self.decode(bytes.next()?, || bytes.next())))
     }
 
+    /// Returns the byte of `character`, if it is written as one.
+    pub(super) fn single_byte(&self, character: char) -> Option<u8> {
+        match self {
+            Self::SingleByte(_, bytes) => bytes.get(character as usize).copied().flatten(),
+            Self::Utf8 => u8::try_from(character).ok().filter(u8::is_ascii),
+            Self::Utf16 { .. } => None,
+        }
+    }
+
     /// Appends `character` to `output`. Returns `None` if the encoding lacks it.
     pub(super) fn encode(&self, character: char, output: &mut Vec<u8>) -> Option<()> {
         match self {
-            Self::SingleByte(_, bytes) => output.push(*bytes.get(&character)?),
+            Self::SingleByte(..) => output.push(self.single_byte(character)?),
             Self::Utf8 => output.extend(character.encode_utf8(&mut [0; 4]).bytes()),
             Self::Utf16 { is_big_endian } => {
                 let bytes = if *is_big_endian {

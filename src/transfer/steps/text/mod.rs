@@ -2,13 +2,15 @@
 
 mod detect;
 mod encoding;
+mod plain;
 
-use std::io::{BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 
 use argosy_model::catalog::{Charset, ConvertStep, LineEnding};
 use argosy_util::error::explained;
 
 use self::encoding::{Encoding, is_ebcdic};
+use self::plain::PlainBytes;
 use crate::{CHUNK_BYTES, Rejection, TransformError};
 
 /// The next line character, which ends lines on z/OS.
@@ -97,7 +99,7 @@ pub fn convert(input: &mut dyn Read, output: &mut dyn Write, step: &ConvertStep)
 
     let head = &head[source.mark.len()..];
     let reader = Reader::new(head, source.charset, step);
-    let mut writer = Writer::new(output, to, step);
+    let mut writer = Writer::new(output, &reader.encoding, to, step);
     let input = BufReader::with_capacity(CHUNK_BYTES, head.chain(input));
 
     if let Some(length) = step.from_record_length {
@@ -137,11 +139,8 @@ impl Reader {
         }
     }
 
-    fn read(
-        &self,
-        input: &mut impl Iterator<Item = std::io::Result<u8>>,
-        line: u64,
-    ) -> Result<Option<char>, TransformError> {
+    fn read(&self, input: &mut BufReader<impl Read>, line: u64) -> Result<Option<char>, TransformError> {
+        let mut input = input.bytes();
         let Some(first) = input.next().transpose()? else {
             return Ok(None);
         };
@@ -169,23 +168,28 @@ impl Reader {
     }
 
     /// Converts every character, including control characters, which can be reversed.
-    fn copy_characters(&self, input: BufReader<impl Read>, writer: &mut Writer<'_>) -> Result<(), TransformError> {
-        let mut input = input.bytes();
-        while let Some(character) = self.read(&mut input, writer.line)? {
+    fn copy_characters(&self, mut input: BufReader<impl Read>, writer: &mut Writer<'_>) -> Result<(), TransformError> {
+        loop {
+            writer.push_plain_start(&mut input)?;
+            let Some(character) = self.read(&mut input, writer.line)? else {
+                return Ok(());
+            };
             writer.encode(character)?;
             writer.line += u64::from(self.ends_line(character) || character == '\r' && self.cr_ends_lines);
         }
-        Ok(())
     }
 
-    fn copy_lines(&self, input: BufReader<impl Read>, writer: &mut Writer<'_>) -> Result<(), TransformError> {
-        let mut input = input.bytes().peekable();
+    fn copy_lines(&self, mut input: BufReader<impl Read>, writer: &mut Writer<'_>) -> Result<(), TransformError> {
         let has_records = writer.record_length.is_some();
         let mut cr_ends_lines = self.cr_ends_lines;
         let mut has_cr_lines = false;
         let mut follows_cr = false;
 
         loop {
+            if !follows_cr {
+                writer.push_plain_start(&mut input)?;
+            }
+
             let next = self.read(&mut input, writer.line + u64::from(follows_cr && cr_ends_lines))?;
             let ends_line = next.is_some_and(|character| self.ends_line(character));
             if follows_cr && !ends_line {
@@ -201,7 +205,7 @@ impl Reader {
 
             let Some(character) = next else { break };
             follows_cr = character == '\r';
-            let is_trailer = has_records && character == END_OF_FILE && input.peek().is_none();
+            let is_trailer = has_records && character == END_OF_FILE && input.fill_buf()?.is_empty();
 
             if ends_line && has_cr_lines {
                 return Err(TextError::LoneCarriageReturn(1).into());
@@ -231,8 +235,19 @@ impl Reader {
         loop {
             bytes.clear();
             let actual = input.by_ref().take(length.into()).read_to_end(&mut bytes)?;
-            let text: Option<String> = self.encoding.characters(&bytes).collect();
 
+            let is_blank = |byte: &u8| self.encoding.decode(*byte, || None) == Some(' ');
+            let content = &bytes[..bytes
+                .iter()
+                .rposition(|byte| !is_blank(byte))
+                .map_or(0, |last| last + 1)];
+            if actual == length as usize && content.len() <= writer.room() && writer.plain.covers(content) {
+                writer.push_plain(content)?;
+                writer.end_line()?;
+                continue;
+            }
+
+            let text: Option<String> = self.encoding.characters(&bytes).collect();
             if actual < length as usize {
                 // Editors and DOS programs append these to a file.
                 let rest = text.as_deref().map(|text| text.trim_end_matches(END_OF_FILE));
@@ -265,6 +280,7 @@ impl Reader {
 struct Writer<'a> {
     output: &'a mut dyn Write,
     encoding: Encoding,
+    plain: PlainBytes,
     ending: &'static str,
     /// Whether the recipient takes NEL for the end of a line.
     nel_ends_lines: bool,
@@ -278,16 +294,18 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    fn new(output: &'a mut dyn Write, charset: Charset, step: &ConvertStep) -> Self {
+    fn new(output: &'a mut dyn Write, from: &Encoding, charset: Charset, step: &ConvertStep) -> Self {
         let ending = match step.line_ending {
             None if step.to_record_length.is_some() => "",
             None | Some(LineEnding::Lf) => "\n",
             Some(LineEnding::Crlf) => "\r\n",
             Some(LineEnding::Nel) => "\u{85}",
         };
+        let encoding = Encoding::new(charset);
         Self {
             output,
-            encoding: Encoding::new(charset),
+            plain: PlainBytes::new(from, &encoding),
+            encoding,
             ending,
             nel_ends_lines: is_ebcdic(charset) || step.line_ending == Some(LineEnding::Nel),
             record_length: step.to_record_length.map(|length| length as usize),
@@ -312,6 +330,29 @@ impl<'a> Writer<'a> {
         Ok(self.buffer.len() - start)
     }
 
+    /// Returns how many more bytes the current line may have.
+    fn room(&self) -> usize {
+        self.record_length.map_or(usize::MAX, |length| length - self.line_bytes)
+    }
+
+    /// Adds the start of `input` to the current line, as far as it is plain and fits. Returns the length of that.
+    fn push_plain(&mut self, input: &[u8]) -> Result<usize, TransformError> {
+        if self.buffer.len() >= CHUNK_BYTES {
+            self.flush()?;
+        }
+        let fitting = &input[..input.len().min(self.room())];
+        let length = self.plain.convert(fitting, &mut self.buffer);
+        self.line_bytes += length;
+        Ok(length)
+    }
+
+    /// Like [`push_plain`](Self::push_plain), for what `input` has buffered.
+    fn push_plain_start(&mut self, input: &mut BufReader<impl Read>) -> Result<(), TransformError> {
+        let length = self.push_plain(input.buffer())?;
+        input.consume(length);
+        Ok(())
+    }
+
     /// Adds `character` to the current line.
     fn push(&mut self, character: char) -> Result<(), TransformError> {
         let line = self.line;
@@ -333,14 +374,28 @@ impl<'a> Writer<'a> {
         let padding = self.record_length.unwrap_or(0).saturating_sub(self.line_bytes);
         let allowance = self.padding_allowance + MAX_PADDING_RATIO * self.line_bytes;
         self.padding_allowance = allowance.checked_sub(padding).ok_or(TextError::TooMuchPadding)?;
-        while self.line_bytes < self.record_length.unwrap_or(0) {
-            self.push(' ')?;
+        if padding > 0 {
+            self.pad(padding)?;
         }
         for character in self.ending.chars() {
             self.encode(character)?;
         }
         self.line += 1;
         self.line_bytes = 0;
+        Ok(())
+    }
+
+    /// Adds `length` bytes of blanks to the current line.
+    fn pad(&mut self, length: usize) -> Result<(), TransformError> {
+        let end = self.line_bytes + length;
+        if let Some(blank) = self.encoding.single_byte(' ') {
+            self.push(' ')?;
+            self.buffer.resize(self.buffer.len() + length - 1, blank);
+            self.line_bytes = end;
+        }
+        while self.line_bytes < end {
+            self.push(' ')?;
+        }
         Ok(())
     }
 
@@ -418,6 +473,28 @@ mod tests {
             result,
             Err(TransformError::Rejected(Rejection::Text(TextError::TooMuchPadding)))
         ));
+    }
+
+    #[test]
+    fn other_characters_are_found_at_every_position_in_a_run_of_plain_ones() {
+        let lines = json!({"from": "utf-8", "to": "iso-8859-1", "line_ending": "crlf"});
+        let records = json!({"from": "utf-8", "to": "iso-8859-1", "to_record_length": 40});
+        for position in 0..40 {
+            let before = "a".repeat(position);
+            let after = "b".repeat(39 - position);
+            let with = |step: &Value, middle: &str| run(step.clone(), format!("x\n{before}{middle}{after}").as_bytes());
+            let expected =
+                |first: &str, middle: &[u8]| [first.as_bytes(), before.as_bytes(), middle, after.as_bytes()].concat();
+
+            assert_eq!(with(&lines, "\n"), Ok(expected("x\r\n", b"\r\n")));
+            assert_eq!(with(&lines, "ä"), Ok(expected("x\r\n", b"\xe4")));
+            assert!(matches!(with(&lines, "\0"), Err(TextError::Binary { line: 2, .. })));
+            assert_eq!(with(&records, "ä"), Ok(expected(&format!("{:40}", "x"), b"\xe4")));
+            assert_eq!(
+                with(&records, "cc"),
+                Err(TextError::LineTooLong { line: 2, length: 40 })
+            );
+        }
     }
 
     #[test]
