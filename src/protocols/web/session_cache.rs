@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
+use super::files::pages::NextPages;
 use super::limits::{MAX_CONCURRENT_ARCHIVES, MAX_CONCURRENT_SORTS, SESSION_IDLE_TIMEOUT};
 
 /// A shared session. Records the end of the session when the cache and all requests have dropped it.
@@ -26,6 +27,8 @@ pub struct SessionGuard {
     node: ServiceContext,
     archives: Arc<Semaphore>,
     sorts: Semaphore,
+    /// What follows the last page of a folder that the file API has returned.
+    pub(crate) next_pages: NextPages,
 }
 
 impl SessionGuard {
@@ -35,6 +38,7 @@ impl SessionGuard {
             node,
             archives: Arc::new(Semaphore::new(MAX_CONCURRENT_ARCHIVES)),
             sorts: Semaphore::new(MAX_CONCURRENT_SORTS),
+            next_pages: NextPages::default(),
         }
     }
 

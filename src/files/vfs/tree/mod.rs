@@ -3,6 +3,7 @@
 //! `walk` first lists the tree, within size limits. The VFS then authorizes each step as if the client had requested it
 //! individually.
 
+mod remove;
 mod walk;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use argosy_session::Session;
 use argosy_util::error::{Explain, Message};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
+use self::remove::Removal;
 use self::walk::TreeEntry;
 use crate::archive::client::{Archiving, SetAside};
 use crate::{AttributeChange, Attributes, FileType, FileVersion, OpenOptions, Permissions, Vfs, VfsError};
@@ -169,15 +171,12 @@ fn is_server_error(error: &VfsError) -> bool {
 }
 
 impl TreeOps<'_> {
-    /// Removes a folder recursively, stopping at the first error. Entries that were already removed are not restored.
+    /// Removes a folder recursively, and stops after the first batch with an error. Entries that were already removed are
+    /// not restored.
     pub async fn remove(self, root: &VirtualPath) -> Result<(), VfsError> {
-        for entry in self.walk(root).await?.into_iter().rev() {
-            match entry.attributes.file_type {
-                FileType::Folder => self.vfs.remove_folder(self.session, &entry.path).await?,
-                _ => self.vfs.remove(self.session, &entry.path).await?,
-            }
-        }
-        self.vfs.remove_folder(self.session, root).await
+        let entries = self.walk(root).await?;
+        let failures = self.remove_entries(root, entries, Removal::UntilFailure).await?;
+        failures.into_iter().next().map_or(Ok(()), |first| Err(first.error))
     }
 
     /// Sets the mode of `root`, and with `recursive` of everything below it, to `new_mode` applied to the current mode.
@@ -471,7 +470,7 @@ impl TreeOps<'_> {
         }
 
         let mut not_removed = replaced?;
-        not_removed.extend(self.remove_entries(&copy.from, entries, true).await?);
+        not_removed.extend(self.remove_entries(&copy.from, entries, Removal::Copied).await?);
         Ok((true, not_removed))
     }
 
@@ -480,57 +479,14 @@ impl TreeOps<'_> {
     /// Returns the failures. Stops after [`MAX_FAILURES`] of them.
     pub async fn remove_best_effort(self, root: &VirtualPath) -> Result<Vec<EntryFailure>, VfsError> {
         let entries = self.walk(root).await?;
-        self.remove_entries(root, entries, false).await
+        self.remove_entries(root, entries, Removal::BestEffort).await
     }
 
     /// Like [`remove_best_effort`](Self::remove_best_effort), but ignores the session's memory budget, because a
     /// temporary tree must not be left behind.
     async fn remove_temporary(self, root: &VirtualPath) -> Result<Vec<EntryFailure>, VfsError> {
         let entries = self.walk_with_budget(root, u64::MAX).await?;
-        self.remove_entries(root, entries, false).await
-    }
-
-    /// Removes `entries` and then `root`, continuing past errors. With `copied`, entries that were skipped by the copy
-    /// or have changed since are not removed.
-    async fn remove_entries(
-        self,
-        root: &VirtualPath,
-        entries: Vec<TreeEntry>,
-        copied: bool,
-    ) -> Result<Vec<EntryFailure>, VfsError> {
-        let mut failures: Vec<EntryFailure> = Vec::new();
-        let entries = entries
-            .into_iter()
-            .rev()
-            .map(|entry| (entry.path, Some(entry.attributes)));
-        for (path, attributes) in entries.chain([(root.clone(), None)]) {
-            let attributes = attributes.filter(|attributes| attributes.file_type != FileType::Folder);
-            if attributes.is_none() && failures.iter().any(|failure| failure.path.is_within(&path)) {
-                continue;
-            }
-
-            let result = match &attributes {
-                None => self.vfs.remove_folder(self.session, &path).await,
-                Some(attributes) if copied && attributes.file_type != FileType::File => {
-                    Err(not_moved_error("links and partial uploads are not copied"))
-                }
-                Some(attributes) if copied => self.remove_unchanged(&path, attributes).await,
-                Some(_) => self.vfs.remove(self.session, &path).await,
-            };
-
-            match result {
-                // `NotFound` means that the entry was removed concurrently.
-                Ok(()) | Err(VfsError::NotFound) => {}
-                Err(error @ VfsError::Revoked(_)) => return Err(error),
-                Err(error) => failures.push(EntryFailure { path, error }),
-            }
-
-            if failures.len() >= MAX_FAILURES {
-                break;
-            }
-        }
-
-        Ok(failures)
+        self.remove_entries(root, entries, Removal::BestEffort).await
     }
 
     /// Removes a file that has been copied, unless it no longer matches `expected`.
@@ -595,7 +551,7 @@ impl TreeOps<'_> {
         };
         let failures = self.copy_folder(folder).await?;
         if failures.is_empty() {
-            self.remove_entries(from, entries, true).await
+            self.remove_entries(from, entries, Removal::Copied).await
         } else {
             Ok(failures)
         }

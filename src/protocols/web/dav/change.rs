@@ -13,7 +13,6 @@ use argosy_vfs::{AttributeChange, Attributes, FileType, OpenFile, OpenOptions, V
 use http::{StatusCode, header};
 use hyper::body::{Body, Incoming};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::preconditions::{self, Change};
@@ -22,7 +21,7 @@ use super::{
     xml_response,
 };
 use crate::conditions;
-use crate::files::{receive_body, recheck_preconditions_on_publish};
+use crate::files::{join_task, receive_body, recheck_preconditions_on_publish};
 use crate::limits::LOCK_RECHECK_THRESHOLD;
 use crate::response::{self, ErrorResponse, Response, bad_request};
 
@@ -216,15 +215,34 @@ async fn remove(ctx: &RequestContext<'_>, path: &VirtualPath) -> Result<(), Erro
     let location = preconditions::locate(ctx, path).await?;
     match attributes.file_type {
         FileType::Folder => {
-            let failures = tree_ops(ctx).remove_best_effort(path).await.map_err(reject)?;
+            let vfs = ctx.vfs.clone();
+            let guard = ctx.guard.clone();
+            let locks = ctx.node().locks.clone();
+            let root = path.clone();
+            let root_location = location.clone();
+
+            // The task continues if the client disconnects.
+            let removing = spawn(async move {
+                let vfs = &vfs;
+                let session = guard.session();
+                let failures = TreeOps { vfs, session }.remove_best_effort(&root).await?;
+                if failures.is_empty() {
+                    preconditions::release_all(&*locks, &attributes, root_location.as_ref()).await;
+                }
+                Ok(failures)
+            });
+
+            let failures = join_task(removing).await.map_err(reject)?;
             if !failures.is_empty() {
                 preconditions::release_missing(ctx, path, location.as_ref()).await;
             }
             check_failures(ctx, path, &failures)?;
         }
-        _ => ctx.vfs.remove(ctx.session(), path).await.map_err(reject)?,
+        _ => {
+            ctx.vfs.remove(ctx.session(), path).await.map_err(reject)?;
+            preconditions::release_all(ctx.locks(), &attributes, location.as_ref()).await;
+        }
     }
-    preconditions::release_all(ctx.locks(), &attributes, location.as_ref()).await;
     Ok(())
 }
 
@@ -411,17 +429,6 @@ async fn move_path(
     let moved = tree_ops(ctx).move_path(from, source, to, overwrite).await;
     let failures = moved.map_err(|error| ctx.error_response(&error))?;
     check_failures(ctx, to, &failures)
-}
-
-/// Awaits a task that was spawned so that a client disconnect does not cancel it.
-async fn join_task<T>(task: JoinHandle<Result<T, VfsError>>) -> Result<T, VfsError> {
-    let on_join_error = |_| {
-        Err(VfsError::Io(Message::hinted(
-            "the task panicked or was cancelled",
-            "see the log",
-        )))
-    };
-    task.await.unwrap_or_else(on_join_error)
 }
 
 /// Moves `from` onto an existing destination, which is renamed to a backup name and removed once the source is in

@@ -3,10 +3,12 @@
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::error::Message;
+use argosy_util::task::spawn;
 use argosy_vfs::tree::{EntryFailure, TreeOps};
 use argosy_vfs::{AttributeChange, FileType, VfsError};
 use http::{StatusCode, header};
 use hyper::body::Incoming;
+use tokio::task::JoinHandle;
 
 use super::messages::{DeleteQuery, EmptyQuery, Entry, PostQuery, SetAttributes};
 use super::{RequestContext, href, invalid_target, parameters};
@@ -71,13 +73,38 @@ pub(super) async fn delete(
     let attributes = attributes.map_err(to_response)?;
     let _busy = context.connection.mark_busy();
     let result = match attributes.file_type {
-        FileType::Folder if query.recursive => context.tree_ops().remove(context.path()).await,
+        FileType::Folder if query.recursive => remove_tree(context).await,
         FileType::Folder => context.vfs().remove_folder(context.session(), context.path()).await,
         _ if context.target.trailing_slash => Err(VfsError::NotFolder),
         _ => context.vfs().remove(context.session(), context.path()).await,
     };
     result.map_err(to_response)?;
     Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+/// Removes the folder with all that is in it, in a task that continues if the client disconnects.
+async fn remove_tree(context: &RequestContext<'_>) -> Result<(), VfsError> {
+    let vfs = context.vfs().clone();
+    let guard = context.guard.clone();
+    let root = context.path().clone();
+
+    let removing = spawn(async move {
+        let vfs = &vfs;
+        let session = guard.session();
+        TreeOps { vfs, session }.remove(&root).await
+    });
+    join_task(removing).await
+}
+
+/// Awaits a task that was spawned so that a client disconnect does not cancel it.
+pub(crate) async fn join_task<T>(task: JoinHandle<Result<T, VfsError>>) -> Result<T, VfsError> {
+    let on_join_error = |_| {
+        Err(VfsError::Io(Message::hinted(
+            "the task panicked or was cancelled",
+            "see the log",
+        )))
+    };
+    task.await.unwrap_or_else(on_join_error)
 }
 
 /// Handles `POST`, which requires exactly one of `mkdir`, `move-to` and `copy-to`.

@@ -1,12 +1,11 @@
 //! Folder listings, either paginated by name or streamed as NDJSON.
 
-use std::collections::BinaryHeap;
 use std::io;
 use std::sync::Arc;
 
 use argosy_model::path::VirtualPath;
 use argosy_util::percent;
-use argosy_vfs::{Attributes, Entry, Listing, VfsError};
+use argosy_vfs::{Attributes, Entry, Listing};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::{Method, StatusCode, header};
@@ -14,6 +13,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
 use super::messages::{self, Folder, ReadQuery};
+use super::pages::{Page, PageRequest};
 use super::{RequestContext, href};
 use crate::limits::{DEFAULT_PAGE_ENTRIES, LISTING_BATCH_ENTRIES, MAX_PAGE_ENTRIES, TRANSFER_CHUNK_BYTES};
 use crate::response::{self, ErrorResponse, Response, bad_request};
@@ -27,6 +27,7 @@ pub(super) async fn get_folder(
     context: &RequestContext<'_>,
     head: &http::request::Parts,
     query: &ReadQuery<'_>,
+    folder: &Attributes,
 ) -> Result<Response, ErrorResponse> {
     let accept = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let wants_ndjson = accept.is_some_and(|accept| accept.contains(NDJSON));
@@ -47,7 +48,13 @@ pub(super) async fn get_folder(
     let limit = page_limit(query)?;
     let _busy = context.connection.mark_busy();
     let _permit = context.guard.acquire_sort_permit().await;
-    let page = read_page(listing, query.after, limit).await;
+    let request = PageRequest {
+        folder: context.path(),
+        version: folder.version_tag,
+        after: query.after,
+        limit,
+    };
+    let page = context.guard.next_pages.page(listing, &request).await;
     let page = page.map_err(|error| context.error_response(&error))?;
     Ok(page_response(context, page, limit))
 }
@@ -57,70 +64,6 @@ fn page_limit(query: &ReadQuery<'_>) -> Result<usize, ErrorResponse> {
     let limit = query.limit.or(Some(DEFAULT_PAGE_ENTRIES));
     let limit = limit.filter(|limit| (1..=MAX_PAGE_ENTRIES).contains(limit));
     limit.ok_or_else(|| bad_request(format!("`limit` must be a number from 1 to {MAX_PAGE_ENTRIES}")))
-}
-
-/// One page of entries, sorted by name.
-struct Page {
-    entries: Vec<Entry>,
-    has_more: bool,
-}
-
-/// Returns the first `max_entries` entries after `after` in name order. Reads the entire folder but keeps only those
-/// entries in memory.
-async fn read_page(mut listing: Listing, after: Option<&[u8]>, max_entries: usize) -> Result<Page, VfsError> {
-    let mut heap: BinaryHeap<ByName> = BinaryHeap::new();
-    let mut has_more = false;
-
-    loop {
-        let entries = listing.next(LISTING_BATCH_ENTRIES).await?;
-        if entries.is_empty() {
-            break;
-        }
-
-        for entry in entries {
-            if after.is_some_and(|after| &*entry.name <= after) {
-                continue;
-            }
-            if heap.len() < max_entries {
-                heap.push(ByName(entry.name, entry.attributes));
-            } else {
-                has_more = true;
-                if heap.peek().is_some_and(|last| entry.name < last.0) {
-                    heap.pop();
-                    heap.push(ByName(entry.name, entry.attributes));
-                }
-            }
-        }
-    }
-
-    let entries = heap.into_sorted_vec().into_iter();
-    let entries = entries.map(|ByName(name, attributes)| Entry { name, attributes });
-    Ok(Page {
-        entries: entries.collect(),
-        has_more,
-    })
-}
-
-struct ByName(Bytes, Attributes);
-
-impl PartialEq for ByName {
-    fn eq(&self, other: &Self) -> bool {
-        self.0 == other.0
-    }
-}
-
-impl Eq for ByName {}
-
-impl PartialOrd for ByName {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for ByName {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        self.0.cmp(&other.0)
-    }
 }
 
 fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Response {

@@ -46,7 +46,7 @@ pub(super) async fn get(context: &RequestContext<'_>, head: &http::request::Part
     if wants_metadata {
         stat(context, &attributes, query.checksum).boxed().await
     } else if attributes.file_type == FileType::Folder {
-        list::get_folder(context, head, &query).boxed().await
+        list::get_folder(context, head, &query, &attributes).boxed().await
     } else {
         Err(context.error_response(&open_error.unwrap_or(VfsError::NotFolder)))
     }

@@ -134,6 +134,67 @@ async fn records_ranges_as_downloads_and_disconnects_as_aborts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn later_pages_come_from_the_first_reading_until_a_name_changes() {
+    let fixture = Fixture::new();
+    let folder = fixture.file("d");
+    std::fs::create_dir(&folder).unwrap();
+    for name in ["e", "a", "d", "c", "b", "f"] {
+        std::fs::write(folder.join(name), "").unwrap();
+    }
+    let mut next = Some(tree_url("/d/?limit=2"));
+    let mut page = async || {
+        let page = fixture.request("GET", &next.take().unwrap(), &[], b"").await.json();
+        next = page["next"].as_str().map(str::to_owned);
+        let describe = |entry: &serde_json::Value| format!("{}{}", entry["name"].as_str().unwrap(), entry["size"]);
+        Vec::from_iter(page["entries"].as_array().unwrap().iter().map(describe))
+    };
+
+    assert_eq!(page().await, ["a0", "b0"]);
+    std::fs::write(folder.join("c"), "new").unwrap();
+    assert_eq!(page().await, ["c0", "d0"]);
+
+    let modified = || std::fs::metadata(&folder).unwrap().modified().unwrap();
+    let before = modified();
+    while modified() == before {
+        std::fs::remove_file(folder.join("f")).unwrap();
+        std::fs::write(folder.join("f"), "new").unwrap();
+    }
+    assert_eq!(page().await, ["e0", "f3"]);
+    assert_eq!(next, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_of_a_tree_outlasts_its_client() {
+    const FILES: u64 = 300;
+
+    for target in [tree_url("/d?recursive"), "/dav/d".to_owned()] {
+        let fixture = Fixture::new();
+        std::fs::create_dir_all(fixture.file("d/inner")).unwrap();
+        for number in 0..FILES {
+            std::fs::write(fixture.file(&format!("d/inner/{number}")), "x").unwrap();
+        }
+
+        let mut client = fixture.connect().await;
+        let authorization = basic_auth("alice", "secret");
+        let request = format!("DELETE {target} HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        let started = async {
+            while fixture.event_counts("file-deleted").0 == 0 {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(60), started)
+            .await
+            .unwrap();
+        drop(client);
+
+        fixture.wait_for_events("folder-removed", 2).await;
+        assert_eq!(fixture.event_counts("file-deleted"), (FILES, 0));
+        assert!(!fixture.file("d").exists());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn listing_without_trailing_slash_records_no_failure() {
     let fixture = Fixture::new();
     std::fs::create_dir(fixture.file("d")).unwrap();
