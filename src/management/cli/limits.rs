@@ -37,6 +37,10 @@ pub const HISTORY_PAGE_SIZE: usize = 200;
 pub const DEFAULT_TABLE_EVENTS: usize = 100;
 /// Number of objects per request of `apply --batched`.
 pub const BATCH_SIZE: usize = 500;
+/// Number of objects per request in the dry run of a file that is too large for one.
+pub const PLAN_BATCH_SIZE: usize = 1_000;
+/// Maximum size of a change that a node accepts, in bytes.
+pub const MAX_CHANGE_BYTES: usize = 4 << 20;
 /// Number of preconditions that `apply --batched` checks per request, before the first batch.
 pub const PRECONDITION_BATCH_SIZE: usize = 5_000;
 /// Maximum number of pages fetched for one list.

@@ -22,6 +22,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::batches::{key_of, split, split_deletes};
+use super::large_plan;
 use super::rollback::parse_object_ref;
 use crate::client::Reply;
 use crate::confirm::ConfirmArgs;
@@ -53,7 +54,7 @@ pub struct ApplyArgs {
     #[arg(long, value_name = "KIND/NAME", value_parser = parse_object_ref)]
     revive: Vec<ObjectKey>,
     /// Split a large file into several changes; if one is rejected, the earlier ones remain applied
-    #[arg(long, conflicts_with_all = ["dry_run", "request_id"])]
+    #[arg(long, conflicts_with = "request_id")]
     batched: bool,
     /// With --dry-run, exit with code 10 if the cluster differs from the file
     #[arg(long, requires = "dry_run")]
@@ -154,7 +155,11 @@ impl Run for ApplyArgs {
 
 impl ApplyArgs {
     async fn plan(&self, context: &Context, text: &str, body: &Value, routes: &Routes) -> Result<(), CliError> {
-        let planned = send(context, text, body, None).await?;
+        let planned = if large_plan::fits(body) {
+            send(context, text, body, None).await?
+        } else {
+            large_plan::plan(context, text, body).await?
+        };
         edit::print_plan(context, &planned)?;
         if !routes.is_empty() {
             let logins = plural(routes.len() as u64, "login");
@@ -227,7 +232,7 @@ impl ApplyArgs {
 }
 
 /// Applies `body`, which comes from `text`, or makes a dry run if there is no `change`.
-async fn send(
+pub(super) async fn send(
     context: &Context,
     text: &str,
     body: &Value,

@@ -1,6 +1,6 @@
 //! Splits the objects of a large file into changes that are valid one after the other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::changes::DesiredObject;
 use argosy_api::kinds::input_schema;
@@ -9,7 +9,7 @@ use argosy_model::schema::walk;
 use serde_json::Value;
 
 /// The kind and the name of an object, as a file spells them.
-type Key = (String, String);
+pub(super) type Key = (String, String);
 
 /// Returns the kind and name of an object or a precondition.
 pub(super) fn key_of(object: &Value) -> Key {
@@ -69,6 +69,35 @@ pub(super) fn split(mut objects: Vec<Value>, size: usize) -> Vec<Vec<Value>> {
 
     if !batch.is_empty() {
         batches.push(batch);
+    }
+    batches
+}
+
+/// Like [`split`], for batches that are not applied. Each therefore also has what it depends on in earlier ones.
+pub(super) fn self_contained(objects: &[Value], size: usize) -> Vec<Vec<&Value>> {
+    let by_key = BTreeMap::from_iter(objects.iter().map(|object| (key_of(object), object)));
+    let is_kind = |key: &Key, kind: Kind| key.0 == kind.as_str();
+
+    let mut batches = Vec::new();
+    for batch in split(objects.to_vec(), size) {
+        let mut pending = Vec::from_iter(batch.iter().map(key_of));
+        // The name of a second factor can refer to any of these.
+        if pending.iter().any(|key| is_kind(key, Kind::Totp)) {
+            let is_owner = |key: &&Key| is_kind(key, Kind::Administrator) || is_kind(key, Kind::IdentityProvider);
+            pending.extend(by_key.keys().filter(is_owner).cloned());
+        }
+
+        let mut visited = BTreeSet::new();
+        let mut complete = Vec::new();
+        while let Some(key) = pending.pop() {
+            if let Some(object) = by_key.get(&key)
+                && visited.insert(key)
+            {
+                pending.extend(dependencies(object));
+                complete.push(*object);
+            }
+        }
+        batches.push(complete);
     }
     batches
 }

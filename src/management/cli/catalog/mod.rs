@@ -4,5 +4,6 @@ pub mod apply;
 mod batches;
 pub mod export;
 pub mod history;
+mod large_plan;
 mod rollback;
 pub(crate) mod yaml;

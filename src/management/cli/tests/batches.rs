@@ -1,4 +1,4 @@
-//! Tests of `apply --batched`.
+//! Tests of files that are too large for one change.
 
 use super::*;
 
@@ -49,4 +49,33 @@ async fn batched_apply_can_replace_its_own_token() {
     assert_eq!(server.node.cluster.view().groups.len(), limits::BATCH_SIZE + 1);
     // The secret from the file has replaced the one in use.
     execute_line(&format!("{remote} group list"), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dry_run_plans_a_file_that_is_too_large_for_one_request() {
+    let server = TestServer::new().await;
+    let group = |name: &str, spec| serde_json::json!({ "kind": "group", "name": name, "spec": spec });
+    let member = serde_json::json!({ "groups": ["base"], "description": "x".repeat(1_000) });
+
+    // Every part depends on the last object.
+    let mut objects = Vec::from_iter((0..4_200).map(|number| group(&format!("g{number}"), member.clone())));
+    objects.push(group("base", serde_json::json!({})));
+    let write = |objects: &[serde_json::Value]| server.write("large.json", &serde_json::json!(objects).to_string());
+    let file = write(&objects);
+    let dry_run = format!("apply -f {file} --dry-run --exit-code");
+
+    server.run(&format!("apply -f {file}"), 1);
+    server.run(&dry_run, 10);
+    assert!(server.node.cluster.view().groups.is_empty());
+
+    server.run(&format!("apply -f {file} --batched"), 0);
+    server.run(&dry_run, 0);
+
+    objects[4_000] = group("g4000", serde_json::json!({}));
+    write(&objects);
+    server.run(&dry_run, 10);
+
+    objects[4_000] = group("g4000", serde_json::json!({ "groups": ["missing"] }));
+    write(&objects);
+    server.run(&dry_run, 1);
 }
