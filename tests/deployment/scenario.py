@@ -257,6 +257,8 @@ class Scenario:
         self.active_balancer()
         self.client.check_all_protocols()
         self.wait_for_targets({node.name for node in self.nodes})
+        # Only a scrape with the playbook's token has names.
+        eventually("named metrics", lambda: "sftp" in self.prometheus("label/service/values"))
         assert any(group["rules"] for group in self.prometheus("rules")["groups"]), "Prometheus has no alert rules"
 
     def fail_over(self):

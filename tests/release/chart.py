@@ -3,6 +3,7 @@
 Arguments: the folders of artifacts.py and of the test tools, and an empty folder.
 """
 
+import base64
 import ftplib
 import io
 import json
@@ -80,6 +81,24 @@ def transfer_with_ftp(index):
         return client.size("ftp") == 7
 
 
+def scrape():
+    """Follows the chart's notes, and then reads each pod's metrics as the ServiceMonitor says."""
+    run("bash", "-euc", run("helm", "get", "notes", "argosy").partition("CA, once:")[2])
+    endpoint = json.loads(kubectl("get servicemonitor argosy -o json"))["spec"]["endpoints"][0]
+
+    def secret(reference):
+        return base64.b64decode(json.loads(kubectl(f"get secret {reference['name']} -o json"))["data"][reference["key"]]).decode()
+
+    (WORK / "ca.crt").write_text(secret(endpoint["tlsConfig"]["ca"]["secret"]))
+    token = ["--header", f"Authorization: Bearer {secret(endpoint['authorization']['credentials'])}"]
+    for index in range(3):
+        pod = kubectl(f"get pod argosy-{index} -o jsonpath={{.status.podIP}}")
+        curl = ["curl", "-fsS", "--noproxy", "*", "--cacert", WORK / "ca.crt", "--connect-to", f"::{pod}:8443",
+                f"https://{endpoint['tlsConfig']['serverName']}:8443/metrics"]
+        eventually("named metrics", lambda: 'storage="files"' in run(*curl, *token))
+        assert 'storage="files"' not in run(*curl)
+
+
 def recover(cluster):
     """Follows the manual."""
     for index in 0, 1:
@@ -114,6 +133,9 @@ def test():
     status = wait_for_pods()
     eventually("the objects", lambda: "alice" in on(2)("account list"))
     assert json.loads(kubectl("get poddisruptionbudget argosy -o json"))["status"]["disruptionsAllowed"] == 1
+
+    stage("scrape")
+    scrape()
 
     stage("change the objects")
     VALUES["ftp"]["passiveAddresses"] = [address(f"argosy-ftp-{index}") for index in range(3)]

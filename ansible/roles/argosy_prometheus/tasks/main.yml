@@ -47,8 +47,9 @@
     dest: /etc/prometheus/argosy-alerts.yml
     mode: "0644"
 
+# An import would evaluate the node to delegate to even if it is skipped, and in check mode there may be none.
 - name: Provide a token
-  ansible.builtin.import_tasks: token.yml
+  ansible.builtin.include_tasks: token.yml
   when: not argosy_prometheus_token_file and not ansible_check_mode
 
 - name: Configure Prometheus
