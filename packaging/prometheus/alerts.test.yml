@@ -254,6 +254,20 @@ tests:
               summary: The clock of n1 differs from those of the other nodes.
               runbook: docs/operations/runbooks.md#argosyclockskew
 
+  - name: ArgosySessionLimit
+    interval: 1m
+    input_series:
+      - {series: 'argosy_sessions_refused_total{job="argosy", instance="n1", service="sftp"}', values: 0+1x90}
+      - {series: 'argosy_sessions_refused_total{job="argosy", instance="n2", service="sftp"}', values: 7x90}
+    alert_rule_test:
+      - alertname: ArgosySessionLimit
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, service: sftp, severity: warning}
+            exp_annotations:
+              summary: n1 refuses logins to sftp, which has reached its session limit.
+              runbook: docs/operations/runbooks.md#argosysessionlimit
+
   - name: ArgosyFileDescriptorsLow
     interval: 1m
     input_series:

@@ -143,6 +143,13 @@ groups:
           summary: The clock of {{ $labels.instance }} differs from those of the other nodes.
           runbook: docs/operations/runbooks.md#argosyclockskew
 
+      - alert: ArgosySessionLimit
+        expr: increase(argosy_sessions_refused_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses logins to {{ $labels.service }}, which has reached its session limit."
+          runbook: docs/operations/runbooks.md#argosysessionlimit
+
       # Open files may take 75% of the limit.
       - alert: ArgosyFileDescriptorsLow
         expr: process_open_fds{job="argosy"} / process_max_fds > 0.7

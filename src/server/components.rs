@@ -202,7 +202,7 @@ impl Components {
             tracker,
             reminders: Reminders::default(),
             console_url: mail::console_url(config),
-            registry: Arc::new(Registry::new(Arc::new(node.clone()))),
+            registry: Arc::new(Registry::new(Arc::new(node.clone()), crate::capacity::sessions())),
             authenticator,
             provider_monitor,
             locks: LockService::new(node.clone()),

@@ -35,6 +35,7 @@ impl Components {
         ]
         .concat();
         warnings.extend(self.apply_failure.borrow().clone());
+        warnings.extend(self.full_services());
 
         let (storages_revision, storages) = self.probes.reports();
         warnings.extend(storages.iter().filter_map(|(name, report)| {
@@ -67,6 +68,22 @@ impl Components {
             runs_scripts: self.scanners.runs_scripts(),
             resources: *self.resources.borrow(),
         }
+    }
+
+    /// Describes each service that has recently refused a login at the limit that it still has.
+    fn full_services(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, service) in self.node.view().services.iter() {
+            let limit = self.registry.session_limit(&service.spec);
+            let refusals = self.registry.refusals().of(name);
+            if refusals.is_some_and(|refusals| refusals.limit == limit && refusals.are_recent(self.node.clock.now())) {
+                warnings.push(format!(
+                    "service {name} has refused logins at its limit of {limit} sessions; raise it with \
+                     `argosy service set {name} --max-sessions N`"
+                ));
+            }
+        }
+        warnings
     }
 
     /// Returns what this node tells the scheduler of jobs.
@@ -176,6 +193,7 @@ impl Components {
         let sessions = self.registry.list();
         let sessions = sessions.iter().map(|session| (session.protocol(), &session.service));
         metrics::sessions(samples, &view, sessions);
+        metrics::session_limits(samples, &view, &self.registry);
 
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
         metrics::change_requests(samples, &view, now);

@@ -2,6 +2,7 @@
 
 mod admin;
 pub mod admission;
+mod capacity;
 mod cluster;
 mod components;
 pub mod config;

@@ -1,10 +1,12 @@
 //! Starts the reconciler, which opens the ports of the file transfer services.
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use argosy_auth::lockout::bans::{BanEntry, BanIndex, BanIndexCache};
 use argosy_certificates::expiry::ExpiryMonitor;
+use argosy_model::catalog::Service;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ingress::Ingress;
 use argosy_net::tls::SharedSecret;
@@ -27,6 +29,18 @@ use crate::reconcile::sessions::SessionReconciler;
 use crate::reconcile::tls::TlsConfigCache;
 use crate::reconcile::{EnforcementStatus, Reconciler};
 use crate::workers;
+
+/// Returns whether another program has the port on which this node would open `service`.
+pub fn is_port_busy(cx: &Components, service: &Service) -> bool {
+    let Some(address) = service.endpoint(&cx.node.name, cx.service_address) else {
+        return false;
+    };
+
+    // A service that could not move still has its earlier port.
+    let open = cx.enforced.borrow().listening.clone();
+    let is_ours = open.values().any(|open| open.port() == address.port());
+    !is_ours && argosy_net::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+}
 
 /// Returns the state that all listeners share.
 pub fn listener_context(node: &NodeHandle) -> ListenerContext {

@@ -4,9 +4,10 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
+use crate::admin::events::read_journal;
 use crate::support::background::BackgroundClient;
 use crate::support::cluster::SFTP_PORT;
-use crate::support::{Account, Cluster, Login, Service, limits, shared_cluster};
+use crate::support::{Account, Cluster, Login, Service, eventually, limits, shared_cluster};
 
 /// Rate limit in these tests, in bytes per second.
 const RATE: u64 = 512 * 1024;
@@ -324,6 +325,24 @@ fn service_enforces_session_and_connection_limits() {
             client.expect("command")["error"].is_null(),
             "{field}: the first session stopped working"
         );
+
+        if !accepts_other_addresses {
+            let name = &service.name;
+            let status = shared.cli(1, &["status"], b"").combined();
+            let warning = format!("service {name} has refused logins at its limit of 1 sessions");
+            assert!(status.contains(&warning), "{status}");
+
+            let series = format!("argosy_sessions_refused_total{{service=\"{name}\"}}");
+            assert!(super::preauth::metric(&shared, 0, &series) >= 2.0);
+            eventually("the cause of the closed connection", limits::START, || {
+                let mut events = read_journal(&shared, 0);
+                events.retain(|event| event["event"] == "connection-rejected" && event["service"] == name.as_str());
+                let is_named = events
+                    .iter()
+                    .any(|event| event.to_string().contains("too many sessions"));
+                is_named.then_some(()).ok_or_else(|| format!("{events:?}"))
+            });
+        }
     }
 }
 

@@ -324,14 +324,16 @@ fn setup_and_wizard_say_what_they_have_done() {
 #[test]
 fn service_does_not_move_to_a_port_that_another_program_has() {
     let _guard = concurrent_guard();
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::start(2);
     put(&cluster, "services/web", json!({"type": "http", "port": 18080}));
-    let other = std::net::TcpListener::bind(cluster.nodes[0].socket_addr(18081)).unwrap();
 
     let line = "service set web --port 18081 --wait";
-    let refusal = cluster.cli(0, &words(line), b"").assert_failed().combined();
-    assert!(refusal.contains("is in use by another program"), "{refusal}");
+    for (node, name) in cluster.nodes.iter().zip(["n1", "n2"]) {
+        let _other = std::net::TcpListener::bind(node.socket_addr(18081)).unwrap();
+        let refusal = cluster.cli(0, &words(line), b"").assert_failed().combined();
+        let expected = format!("is in use by another program on {name}");
+        assert!(refusal.contains(&expected), "{refusal}");
+    }
 
-    drop(other);
     run(&cluster, line);
 }

@@ -6,6 +6,7 @@ pub mod bandwidth;
 pub mod peers;
 pub mod permits;
 mod principal;
+pub mod refusals;
 pub mod slots;
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
@@ -15,7 +16,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use argosy_model::catalog::{Account, Object, ObjectId, View, inherit};
+use argosy_model::catalog::{Account, Object, ObjectId, Service, View, inherit};
 use argosy_model::clock::UnixMillis;
 pub use argosy_model::close_reason::CloseReason;
 pub use argosy_model::credential::{CertifiedKey, Credential};
@@ -327,6 +328,9 @@ pub struct Registry {
     /// The accounts of the sessions that have ended since the last [`Registry::take_used`], up to
     /// [`MAX_USED_ACCOUNTS`].
     used: Mutex<BTreeSet<Name>>,
+    /// The number of sessions for which the node has resources.
+    capacity: u32,
+    refusals: refusals::RefusalLog,
     slots: slots::SlotTable,
     bandwidth: Arc<bandwidth::BandwidthShares>,
 }
@@ -359,6 +363,16 @@ impl Drop for RegisteredSession {
 impl Registry {
     fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<SessionId, Arc<Session>>> {
         self.live.lock()
+    }
+
+    /// Returns the maximum number of sessions of `service` on this node.
+    pub fn session_limit(&self, service: &Service) -> u32 {
+        service.session_limit(self.capacity)
+    }
+
+    /// Returns the logins that were refused because a service was full.
+    pub fn refusals(&self) -> &refusals::RefusalLog {
+        &self.refusals
     }
 
     /// Returns the node's shares of the accounts' bandwidth limits.
@@ -396,6 +410,8 @@ impl Registry {
 
         let max_service_sessions = new.max_service_sessions as usize;
         if service_sessions >= max_service_sessions {
+            self.refusals
+                .record(&new.service, new.max_service_sessions, new.started_at);
             return Err(SessionLimitError::Service);
         }
         if new.max_account_sessions.is_none() && is_reserved_for_others(own, service_sessions, max_service_sessions) {
@@ -527,6 +543,11 @@ mod tests {
             registry.register(SessionId(4), new("carol", None, 2)).err(),
             Some(SessionLimitError::Service)
         );
+
+        // Only the limit of the service is the operator's concern.
+        let refusals = registry.refusals().of(&testing::new().service).unwrap();
+        assert_eq!((refusals.count, refusals.limit), (1, 2));
+
         drop(first);
         assert!(registry.register(SessionId(5), new("alice", Some(1), 2)).is_ok());
         assert_eq!(registry.count(), 1);

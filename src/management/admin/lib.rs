@@ -69,8 +69,6 @@ pub struct AuditDeps {
 pub struct AdminApiDeps {
     /// This node.
     pub node: NodeHandle,
-    /// The address on which its services listen by default.
-    pub service_address: std::net::IpAddr,
     /// Registry of this node's sessions.
     pub registry: Arc<Registry>,
     /// The audit log. Only tests have none.
@@ -100,7 +98,6 @@ pub struct AdminApiDeps {
 /// The admin API of a node.
 pub struct AdminApi {
     pub(crate) node: NodeHandle,
-    service_address: std::net::IpAddr,
     pub(crate) registry: Arc<Registry>,
     audit: Option<AuditDeps>,
     pub(crate) handlers: Option<Arc<Engine>>,
@@ -134,7 +131,6 @@ impl AdminApi {
     pub fn new(deps: AdminApiDeps) -> Arc<Self> {
         Arc::new(Self {
             node: deps.node,
-            service_address: deps.service_address,
             registry: deps.registry,
             audit: deps.audit,
             handlers: deps.handlers,

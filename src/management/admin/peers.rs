@@ -1,4 +1,4 @@
-//! The requests that the admin API sends to members about their sessions, traffic, drain state and transfers.
+//! The requests that the admin API sends to members about their sessions, traffic, ports, drain state and transfers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, Trans
 use argosy_api::usage;
 use argosy_api::usage::{SessionFilter, SessionPage};
 use argosy_events::partners::PartnerFilter;
-use argosy_model::catalog::{TenantSet, View, ViewSource};
+use argosy_model::catalog::{Service, TenantSet, View, ViewSource};
 use argosy_model::health::{DrainProgress, DrainRequest};
 use argosy_model::ids::{Name, SessionId};
 use argosy_node::peers::{PeerRoute, PeerRouter};
@@ -26,6 +26,8 @@ pub const SESSIONS: PeerRoute<ListSessionsRequest, SessionPage> = PeerRoute::new
 pub const CLOSE_SESSION: PeerRoute<(SessionId, Option<TenantSet>), bool> = PeerRoute::new("close-session");
 /// Reports the traffic of the last hour.
 pub const TRAFFIC: PeerRoute<(), Minutes> = PeerRoute::new("traffic");
+/// Asks whether another program has the port on which the member would open this service.
+pub const IS_PORT_BUSY: PeerRoute<Service, bool> = PeerRoute::new("is-port-busy");
 /// Changes or reports the drain state.
 pub const DRAIN: PeerRoute<DrainRequest, DrainProgress> = PeerRoute::new("drain").waiting();
 /// Asks a node about those of the named transfers that it runs, or with `None` about all of them.

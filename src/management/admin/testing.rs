@@ -107,7 +107,6 @@ impl TestNode {
             scanners: Scanners::new(ScriptPolicy::default(), &Metrics::default()),
             files,
             admin_files: None,
-            service_address: [127, 0, 0, 1].into(),
             as2_tester: Arc::new(|_| Box::pin(async { Default::default() })),
             storage_tester: Arc::new(|_, _| Box::pin(async { Default::default() })),
             node: node.clone(),

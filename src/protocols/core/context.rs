@@ -195,7 +195,7 @@ impl ServiceContext {
         let max_account_sessions = account.as_ref().and_then(|account| account.spec.max_sessions);
         let effective_account = account;
         // Use the current limit, because a connection may predate it and can start many sessions.
-        let current_limit = view.services.get(service).map(|service| service.spec.max_sessions);
+        let settings = view.services.get(service).map_or(settings, |service| &service.spec);
 
         let id = random().map_err(AuthError::Random)?;
         let new = NewSession {
@@ -207,7 +207,7 @@ impl ServiceContext {
             gateway: self.gateway.clone(),
             started_at: self.clock.now(),
             max_account_sessions,
-            max_service_sessions: current_limit.unwrap_or(settings.max_sessions),
+            max_service_sessions: self.registry.session_limit(settings),
         };
 
         let registered = self.registry.register(SessionId(u128::from_le_bytes(id)), new);

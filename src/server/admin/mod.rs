@@ -9,7 +9,7 @@ pub mod tls;
 
 use std::sync::Arc;
 
-use argosy_admin::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, DRAIN, REPORTS_ROUTE};
+use argosy_admin::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, DRAIN, IS_PORT_BUSY, REPORTS_ROUTE};
 use argosy_admin::traffic::TrafficSampler;
 use argosy_admin::{AdminApi, AdminApiDeps, AuditDeps, NodeHealth};
 use argosy_api::diagnostics::TestReport;
@@ -30,6 +30,9 @@ pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
     argosy_admin::peers::add_routes(&mut router, &cx.registry, &traffic, cx.node.views());
     router.add(DRAIN, &cx.drain, |drain, _, request| async move {
         Ok(drain.handle(request).await?)
+    });
+    router.add(IS_PORT_BUSY, cx, |cx, _, service| async move {
+        Ok(services::is_port_busy(&cx, &service))
     });
     router.add(REPORTS_ROUTE, &cx.transfers, |runs, _, names| async move {
         Ok(runs.reports(names.as_deref()))
@@ -63,7 +66,6 @@ pub fn start(cx: &Components) -> Arc<AdminApi> {
     );
 
     AdminApi::new(AdminApiDeps {
-        service_address: cx.service_address,
         node: cx.node.clone(),
         audit: Some(AuditDeps {
             index: cx.index.clone(),

@@ -231,6 +231,24 @@ pub fn sessions<'a>(samples: &mut Samples, view: &'a View, sessions: impl Iterat
     }
 }
 
+/// Reports the session limit of each service, and the logins that it has refused.
+pub fn session_limits(samples: &mut Samples, view: &View, registry: &argosy_session::Registry) {
+    for (name, service) in view.services.iter() {
+        samples.gauge(
+            "argosy_session_limit",
+            "The maximum number of sessions on this node.",
+            &[("service", name.as_str())],
+            registry.session_limit(&service.spec),
+        );
+        samples.counter(
+            "argosy_sessions_refused_total",
+            "Logins that were refused because the service had reached its session limit on this node.",
+            &[("service", name.as_str())],
+            registry.refusals().of(name).map_or(0, |refusals| refusals.count) as f64,
+        );
+    }
+}
+
 /// Reports the health of each of the given storages.
 pub fn storages<'a>(
     samples: &mut Samples,

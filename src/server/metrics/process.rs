@@ -63,6 +63,11 @@ fn field(text: &str, name: &str) -> Option<u64> {
         .ok()
 }
 
+/// Reads a size from such a file. 0 if it is missing.
+pub(crate) fn proc_bytes(file: &str, name: &str) -> u64 {
+    field(&std::fs::read_to_string(file).unwrap_or_default(), name).unwrap_or_default() * 1024
+}
+
 /// Keeps `resources` up to date for ever.
 pub async fn sample(data_dir: PathBuf, resources: watch::Sender<NodeResources>) {
     let started = Instant::now();
@@ -70,16 +75,14 @@ pub async fn sample(data_dir: PathBuf, resources: watch::Sender<NodeResources>) 
         let data_dir = data_dir.clone();
         let resources = resources.clone();
         let _ = argosy_util::task::blocking(move || {
-            let bytes =
-                |file, name| field(&std::fs::read_to_string(file).unwrap_or_default(), name).unwrap_or_default() * 1024;
             let disk = rustix::fs::statvfs(data_dir).map(|disk| DiskSpace {
                 free: disk.f_bavail.saturating_mul(disk.f_frsize),
                 total: disk.f_blocks.saturating_mul(disk.f_frsize),
             });
             resources.send_replace(NodeResources {
                 uptime_seconds: started.elapsed().as_secs(),
-                memory: bytes("/proc/self/status", "VmRSS:"),
-                total_memory: bytes("/proc/meminfo", "MemTotal:"),
+                memory: proc_bytes("/proc/self/status", "VmRSS:"),
+                total_memory: proc_bytes("/proc/meminfo", "MemTotal:"),
                 disk: disk.unwrap_or_default(),
             });
         })

@@ -227,13 +227,15 @@ impl Session {
 }
 
 impl Registry {
-    /// Creates a registry that counts the sessions of accounts across the cluster.
-    pub fn new(leader: Arc<dyn LeaderClient>) -> Self {
+    /// Creates a registry that counts the sessions of accounts across the cluster. The node has the resources for
+    /// `capacity` sessions.
+    pub fn new(leader: Arc<dyn LeaderClient>, capacity: u32) -> Self {
         let slots = SlotTable {
             leader: Some(leader),
             ..SlotTable::default()
         };
         Self {
+            capacity,
             slots,
             ..Self::default()
         }

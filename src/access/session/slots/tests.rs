@@ -33,7 +33,7 @@ impl LeaderClient for Member {
 
 fn cluster() -> Arc<Cluster> {
     Arc::new_cyclic(|cluster| {
-        let nodes = (0..3).map(|index| Arc::new(Registry::new(Arc::new(Member(cluster.clone(), index)))));
+        let nodes = (0..3).map(|index| Arc::new(Registry::new(Arc::new(Member(cluster.clone(), index)), 0)));
         Cluster {
             nodes: nodes.collect(),
             leader: Mutex::new(Some(0)),

@@ -596,7 +596,7 @@ impl ConnectionHandler {
                 let rejection = self.fail_login(user, method, Reason::from(&reason));
                 // The session limit can be reported to the client only after authentication succeeds. `auth_succeeded`
                 // disconnects in the same step, and the connection is unusable without a session anyway.
-                if self.session_limit_message.is_some() {
+                if self.session_limit_message.get().is_some() {
                     self.login.finish();
                     return Auth::Accept;
                 }
@@ -617,7 +617,7 @@ impl ConnectionHandler {
         };
         let started = self.service.node.start_session(request).await;
         if let Err(SessionStartError::TooManySessions(limit)) = &started {
-            self.session_limit_message = Some(limit.to_string());
+            self.session_limit_message.get_or_init(|| limit.to_string());
         }
         let registered = started?;
         let session = registered.session().clone();

@@ -80,6 +80,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
     );
 
     let has_finished = handler.has_finished.clone();
+    let session_limit_message = handler.session_limit_message.clone();
     let sent_disconnect = watch::Sender::new(false);
     handler.publish_on_logout = settings
         .ssh
@@ -185,7 +186,13 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
 
     match &supervisor.registered {
         Some(registered) => service.node.record_session_end(registered, termination.reason),
-        None => record_rejection(&service, &state, peer, termination.reason),
+        None => {
+            // The library reports the server's own disconnect as an orderly end.
+            let limit = session_limit_message
+                .get()
+                .map(|text| Reason::new(ReasonCode::Limit, text));
+            record_rejection(&service, &state, peer, limit.unwrap_or(termination.reason));
+        }
     }
 }
 

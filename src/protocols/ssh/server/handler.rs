@@ -4,8 +4,8 @@
 //! timeouts and shutdown, `auth` for logins, `channel` for the channel tasks, and `channel_output` for sending.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use argosy_net::AcceptedConnection;
@@ -52,7 +52,7 @@ pub(super) struct ConnectionHandler {
     pub(super) failed_attempts: u32,
     pub(super) session: Option<Arc<argosy_session::Session>>,
     /// The disconnect message for an authenticated user who has reached a session limit.
-    pub(super) session_limit_message: Option<String>,
+    pub(super) session_limit_message: Arc<OnceLock<String>>,
     /// See [`SftpChannel::publish_on_logout`](crate::sftp::SftpChannel::publish_on_logout).
     pub(super) publish_on_logout: Option<watch::Receiver<bool>>,
     channels: HashMap<ChannelId, OpenChannel>,
@@ -107,7 +107,7 @@ impl ConnectionHandler {
             declined_offer: None,
             failed_attempts: 0,
             session: None,
-            session_limit_message: None,
+            session_limit_message: Arc::default(),
             publish_on_logout: None,
             channels: HashMap::new(),
             authenticated_at: None,
@@ -245,7 +245,7 @@ impl russh::server::Handler for ConnectionHandler {
 
     async fn auth_succeeded(&mut self, russh: &mut Session) -> Result<(), Self::Error> {
         self.authenticated_at = Some(Instant::now());
-        match &self.session_limit_message {
+        match self.session_limit_message.get() {
             Some(text) => russh.disconnect(Disconnect::TooManyConnections, text, ""),
             None => Ok(()),
         }

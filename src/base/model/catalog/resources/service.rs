@@ -23,6 +23,9 @@ use crate::catalog::{
 use crate::ids::Name;
 use crate::units::TimeSpan;
 
+/// The session limit of a service whose limit follows the machine.
+const DEFAULT_MAX_SESSIONS: u32 = 2_000;
+
 /// A protocol that every node serves on a port.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -60,9 +63,9 @@ pub struct Service {
     /// Text to show before login. Not for the types `http` and `https`.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub banner: String,
-    /// Maximum concurrent sessions per node. Above the default, the limits on all connections and on concurrent logins
-    /// grow with it.
-    #[default(2_000)]
+    /// Maximum concurrent sessions per node. At the default, a node with enough memory allows up to 15,000. Above the
+    /// default, the limits on all connections and on concurrent logins grow with it.
+    #[default(DEFAULT_MAX_SESSIONS)]
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_sessions: u32,
     /// Maximum connections per node and per gateway from one address. Above the default, the limit on concurrent logins
@@ -261,6 +264,15 @@ impl Service {
             port,
             ..Self::default()
         }
+    }
+
+    /// Returns the maximum number of sessions on a node that has the resources for `capacity`.
+    pub fn session_limit(&self, capacity: u32) -> u32 {
+        if self.max_sessions != DEFAULT_MAX_SESSIONS {
+            return self.max_sessions;
+        }
+        // A quarter of the connections remains for logins, and for sessions that have several.
+        capacity.clamp(DEFAULT_MAX_SESSIONS, self.max_connections() / 4 * 3)
     }
 
     /// Returns the maximum number of connections per node and per gateway, authenticated or not. A browser opens several
