@@ -115,6 +115,12 @@ class Chart(unittest.TestCase):
             for port in 2022, 8442, 8444, 50000:
                 self.assertEqual(admitted(manifests, port), ["anyone"])
 
+    def test_files_are_adopted_only_on_request(self):
+        objects = [{"kind": "group", "name": "staff"}]
+        for adopts, expected in (False, objects), (True, {"objects": objects, "adopt_files": True}):
+            secret = render(objects=objects, adoptFiles=adopts)["Secret/argosy-objects"]
+            self.assertEqual(json.loads(base64.b64decode(secret["data"]["objects.yaml"])), expected)
+
     def test_monitoring_has_the_shipped_rules_and_dashboard(self):
         enabled = {"enabled": True}
         manifests = render(serviceMonitor=enabled, prometheusRule=enabled, dashboard=enabled, networkPolicy={"enabled": False})

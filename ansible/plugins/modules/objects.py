@@ -16,7 +16,7 @@ options:
     type: json
     required: true
   source: {description: The name under which the cluster remembers the list., type: str, default: ansible}
-  adopt_files: {description: Give accounts the files that their new homes already have., type: bool, default: false}
+  adopt_files: {description: Give users the files that their new folders already have., type: bool, default: false}
   force_conflicts: {description: Use the listed value where it conflicts with another change., type: bool, default: false}
   overwrite: {description: Undo all other changes to the listed objects., type: bool, default: false}
 """

@@ -19,6 +19,8 @@ existingBootstrapSecret: ""
 
 # Objects in the format of `argosy apply`. They are applied when the cluster is created and whenever this list changes.
 objects: []
+# Gives the users in `objects` the files that their new folders already have. Without it, such a list is not applied. Turn it off again afterwards.
+adoptFiles: false
 
 # The volume of each node for its configuration and audit log. It must not be a network file system. See "Sizing" in the manual.
 data:

@@ -146,11 +146,11 @@ impl Review {
         }
     }
 
-    /// Returns whether an account gets existing files, which must be confirmed separately.
+    /// Returns whether users or a partner get existing files, which must be confirmed separately.
     pub fn gives_files(&self) -> bool {
         self.findings.iter().any(|finding| {
             let mut keys = finding.objects.iter().filter_map(Open::known);
-            finding.code == FindingCode::FilesPresent && keys.any(|key| key.kind == Kind::Account)
+            finding.code == FindingCode::FilesPresent && keys.any(|key| key.kind != Kind::Transfer)
         })
     }
 

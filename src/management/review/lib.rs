@@ -28,6 +28,7 @@ use argosy_model::catalog::tables::removals::FileRequest;
 use argosy_model::catalog::{Kind, ObjectKey, TenantSet, Transaction, View};
 
 pub use self::findings::Findings;
+pub use self::mounts::others_in;
 use self::report::Report;
 pub use self::trust::issued_passwords;
 

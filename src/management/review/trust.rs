@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use argosy_api::findings::FindingCode as Code;
 use argosy_model::catalog::tables::change_requests::Person;
-use argosy_model::catalog::{AdminRole, IdentityProvider, Kind, ObjectKey, Storage, StorageBackend, View};
+use argosy_model::catalog::{AdminRole, IdentityProvider, Kind, ObjectKey, Storage, View};
 
 use crate::findings::bounded;
 use crate::report::Report;
@@ -72,10 +72,7 @@ impl Report<'_> {
         let is_exposed =
             |storage: &Storage| is_clear(storage) && storage.remote().is_some_and(|it| !it.gateways.is_empty());
         if is_exposed(new) && !old.is_some_and(is_exposed) {
-            let clause = match new.backend {
-                StorageBackend::Smb(_) => "without `require_encryption`, the gateway may read the files",
-                _ => "the connection is not encrypted, so the gateway can read the password and the files",
-            };
+            let clause = "the connection is not encrypted, so the gateway can read the password and the files";
             self.warn(Code::TrustExtended, clause);
         }
     }

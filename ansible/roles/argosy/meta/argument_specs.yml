@@ -9,7 +9,7 @@ argument_specs:
         type: raw
         default: []
       argosy_adopt_files:
-        description: Give accounts the files that their new homes already have.
+        description: Give users the files that their new folders already have.
         type: bool
         default: false
       argosy_force_conflicts:

@@ -24,6 +24,9 @@ data:
 {{- $spec := merge (dict "port" 2121 "nodes" $nodes "ftp" (dict "passive_ports" $range)) .Values.ftp.spec }}
 {{- $objects = append $objects (dict "kind" "service" "name" "ftp" "spec" $spec) }}
 {{- end }}
+{{- if .Values.adoptFiles }}
+{{- $objects = dict "objects" $objects "adopt_files" true }}
+{{- end }}
 # A Secret, because objects can have passwords.
 apiVersion: v1
 kind: Secret

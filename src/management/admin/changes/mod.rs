@@ -16,6 +16,7 @@ pub mod plan;
 pub mod planning;
 pub mod prerequisites;
 pub mod propose;
+mod relayed_shares;
 pub mod retry;
 pub mod rollback;
 mod storage_roots;

@@ -129,7 +129,8 @@ impl PartnerFolders {
     }
 }
 
-fn is_our_share(storage: &Storage) -> bool {
+/// Returns whether `storage` is an SMB share that belongs to no partner.
+pub fn is_our_share(storage: &Storage) -> bool {
     storage.partner.is_none() && matches!(storage.backend, StorageBackend::Smb(_))
 }
 

@@ -76,6 +76,7 @@ pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transacti
 
 /// Responds with the plan of `transaction` and its findings, without applying it.
 pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Changed<Planned>, Problem> {
+    observed::check(api, caller, &transaction).await?;
     let review = review(api, caller, transaction).boxed().await?;
     Ok(Changed {
         revision: review.revision,

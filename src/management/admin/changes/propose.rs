@@ -141,6 +141,7 @@ pub async fn commit(api: &Arc<AdminApi>, caller: &Caller, transaction: Transacti
 /// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
 pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
     check_feature_level(api, transaction)?;
+    super::relayed_shares::check(&api.node.view(), transaction)?;
     partner_files::wait_for_earlier(api, caller, transaction).boxed().await;
 
     // Skip these checks for an administrator of tenants. The catalog rejects whatever they concern, and their errors
@@ -251,8 +252,9 @@ async fn propose(
 /// Proposes a change like [`commit`], and returns the revision, any new secrets and, if requested, the enforcement state
 /// of each member.
 pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Change) -> Result<Changed, Problem> {
-    let before = api.node.view();
     let transaction = change.transaction;
+    observed::check(api, caller, &transaction).await?;
+    let before = api.node.view();
 
     let mut released = argosy_review::Findings::default();
     let enabled = EnabledPartners::by(&before, &transaction);

@@ -103,7 +103,7 @@ impl OperationBuilder<'_> {
                 "Why the change is made, as percent-encoded UTF-8. It is required if the change needs approval.";
             doc = doc.header("Argosy-Reason", json!({ "type": "string" }), description);
 
-            let description = "With `true`, an account gets the files that its new home already has.";
+            let description = "With `true`, users get the files that their new folders already have.";
             doc = doc.header("Argosy-Adopt-Files", json!({ "type": "boolean" }), description);
         }
 

@@ -13,7 +13,7 @@ mod history;
 mod join_tokens;
 mod lifted_lists;
 mod lists;
-mod new_homes;
+mod new_folders;
 mod nodes;
 mod objects;
 mod partner_export;

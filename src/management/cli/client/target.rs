@@ -39,7 +39,7 @@ pub struct GlobalArgs {
     /// The reason for a change, for the history; required if the change needs approval
     #[arg(long, global = true, value_name = "TEXT", help_heading = "Global options")]
     pub reason: Option<String>,
-    /// Give an account the files that its new home already has; without this, such a change is refused
+    /// Give users the files that their new folder already has; without this, such a change is refused
     #[arg(long, global = true, help_heading = "Global options")]
     pub adopt_files: bool,
     /// On a node, make a change without the approval that it needs; requires --reason, and raises an alert

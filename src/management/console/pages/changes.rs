@@ -133,6 +133,7 @@ impl Reversal {
         let write = write_options(dry_run.dry_run);
         let idempotency = Default::default();
         let revive = self.revive.clone();
+        let adopts_files = dry_run.dry_run;
 
         if self.is_rollback {
             let target = RollbackTarget {
@@ -141,25 +142,24 @@ impl Reversal {
                 revive,
                 revoke_new: false,
             };
-            return ctx
-                .call(Rollback {
-                    write,
-                    dry_run,
-                    idempotency,
-                    target,
-                })
-                .await;
+            let rollback = Rollback {
+                write,
+                dry_run,
+                idempotency,
+                target,
+            };
+            return ctx.call_adopting(rollback, adopts_files).await;
         }
 
         let revision = self.revision;
         let target = UndoTarget { revision, revive };
-        ctx.call(Undo {
+        let undo = Undo {
             write,
             dry_run,
             idempotency,
             target,
-        })
-        .await
+        };
+        ctx.call_adopting(undo, adopts_files).await
     }
 
     /// Fails unless it would be accepted and change something.

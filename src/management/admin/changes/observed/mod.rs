@@ -1,7 +1,7 @@
 //! Adds to a review what the configuration cannot tell: what is in the folders, what the nodes allow, and what has expired.
 
 mod moved_ports;
-pub mod new_homes;
+mod new_folders;
 pub mod pgp_recipients;
 pub mod released_files;
 
@@ -40,8 +40,8 @@ impl Observation {
 }
 
 /// Refuses a transaction because of what is in its folders or on its ports.
-pub async fn check(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
-    new_homes::check(api, caller, transaction).boxed().await?;
+pub(super) async fn check(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
+    new_folders::check(api, caller, transaction).boxed().await?;
     moved_ports::check(api, caller, transaction).boxed().await
 }
 
@@ -50,7 +50,7 @@ pub async fn add(api: &AdminApi, change: &Change, folders: &PartnerFolders, find
     let [before, after] = change.visible();
 
     let mut found = folders.occupied(api).boxed().await;
-    found.extend(new_homes::occupied(api, change, &found).boxed().await);
+    found.extend(new_folders::occupied(api, change, &after, &found).boxed().await);
     found.extend(sources(api, [&before, &after], &change.keys, folders).boxed().await);
     found.extend(scripts(api, &after, &change.keys).boxed().await);
     found.extend(pgp_recipients::unusable(after, &change.keys).await);

@@ -17,7 +17,6 @@ use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::catalog::{ObjectKey, Precondition, Replay, Transaction, View};
 
 use crate::changes::build::{DesiredSpec, add_puts, build_all, build_with};
-use crate::changes::observed;
 use crate::changes::propose::Change;
 use crate::changes::{plan, prerequisites, propose, three_way};
 use crate::dto::ParseContext;
@@ -110,7 +109,6 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
     transaction.applied = merged.records;
     let with_precondition = transaction.expected.iter().map(|(key, _)| key.clone()).collect();
     let secrets = add_puts(&mut transaction, merged.built);
-    observed::check(&call, &call.caller, &transaction).await?;
 
     if operation.dry_run.dry_run {
         let mut planned = plan::dry_run(&call, &call.caller, transaction).await?;

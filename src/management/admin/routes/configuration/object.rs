@@ -14,7 +14,7 @@ use http::{StatusCode, header};
 use serde_json::json;
 
 use crate::changes::build::{DesiredSpec, add_puts, build, current_object};
-use crate::changes::observed::{self, pgp_recipients};
+use crate::changes::observed::pgp_recipients;
 use crate::changes::propose::Change;
 use crate::changes::retry::Retries;
 use crate::changes::{merge, plan, propose};
@@ -171,7 +171,6 @@ pub(super) async fn write(
             transaction.keep_credentials.insert(key.clone());
         }
         let secrets = add_puts(&mut transaction, built);
-        observed::check(call, &call.caller, &transaction).await?;
 
         if dry_run {
             return plan::dry_run(call, &call.caller, transaction).await;

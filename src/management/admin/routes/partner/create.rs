@@ -22,7 +22,6 @@ use tokio::time::Instant;
 
 use super::our_server;
 use crate::changes::build::{DesiredSpec, add_puts, build};
-use crate::changes::observed;
 use crate::changes::partner_folders::{PartnerFolders, until};
 use crate::changes::plan;
 use crate::changes::planning::confirm_view;
@@ -86,7 +85,6 @@ async fn create(
         blueprint.warnings.extend(held);
     }
     blueprint.warnings.extend(dead_ends(view, &transaction, &request.name)?);
-    observed::check(call, &call.caller, &transaction).await?;
 
     for (name, spec) in &transaction.puts {
         if let Spec::PgpKey(key) = spec
