@@ -564,7 +564,9 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
     std::fs::create_dir_all(cluster.path("files/victim")).unwrap();
     std::fs::write(cluster.path("files/victim/hush.txt"), "content").unwrap();
     std::os::unix::fs::symlink("../victim", cluster.path("files/finance/door")).unwrap();
-    fiona.run("account mount add acme --path /door --storage files --folder /finance/door --allow all --wait");
+    fiona.run(
+        "account mount add acme --path /door --storage files --folder /finance/door --allow all --adopt-files --wait",
+    );
     let listing = login.sftp("ls /door\nget /door/hush.txt /dev/null").assert_failed();
     assert!(!listing.stdout.contains("/door/hush.txt\n/"), "{}", listing.stdout);
     let entries = fiona

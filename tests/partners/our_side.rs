@@ -72,7 +72,7 @@ fn one_account_of_ours_serves_each_partner_until_it_is_deleted() {
     // No grant lets it break a route.
     run("account grant add erp --path / --allow all --wait").assert_ok();
     run(&format!(
-        "account create colleague --key-file {key} --home-storage bucket --home-folder /erp --allow-nested-homes true --wait"
+        "account create colleague --key-file {key} --home-storage bucket --home-folder /erp --allow-nested-homes true --adopt-files --wait"
     ))
     .assert_ok();
     let erp = login(&cluster, "erp");

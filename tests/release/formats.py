@@ -187,7 +187,7 @@ def check_comparison(document):
 
 def check_node(data, expected):
     assert not (lost := missing(expected["objects"], json.loads(argosy("export -o json", data)))), lost
-    argosy(f"storage set files --root {FILES}", data)
+    argosy(f"storage set files --root {FILES} --adopt-files", data)
     eventually("the download", lambda: run(*CURL, f"sftp://{ADDRESS}:7422/sample.pdf") == CONTENT)
     assert host_key() == expected["host_key"]
 

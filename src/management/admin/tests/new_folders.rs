@@ -176,7 +176,7 @@ async fn every_way_to_a_folder_with_files_needs_an_adoption() {
         (
             "partners/acme",
             "PATCH",
-            json!({ "folders": [{ "storage": "files", "folder": "/full" }] }),
+            json!({ "folders": [{ "storage": "files", "path": "/full" }] }),
             "files:/full already",
         ),
         (
@@ -209,7 +209,7 @@ async fn every_way_to_a_folder_with_files_needs_an_adoption() {
         node.put("accounts/full", json!({ "groups": ["staff"] })).await;
         node.put(
             "partners/acme",
-            json!({ "folders": [{ "storage": "files", "folder": "/acme" }] }),
+            json!({ "folders": [{ "storage": "files", "path": "/acme" }] }),
         )
         .await;
 

@@ -52,7 +52,8 @@ async fn batched_apply_can_replace_its_own_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dry_run_plans_a_file_that_is_too_large_for_one_request() {
+#[ignore = "full: plans 4,200 objects several times"]
+async fn dry_run_plans_a_file_that_is_too_large_for_one_request_full_tier() {
     let server = TestServer::new().await;
     let group = |name: &str, spec| serde_json::json!({ "kind": "group", "name": name, "spec": spec });
     let member = serde_json::json!({ "groups": ["base"], "description": "x".repeat(1_000) });

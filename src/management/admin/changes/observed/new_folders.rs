@@ -289,12 +289,14 @@ fn new_folders(change: &Change) -> Vec<NewFolder> {
 
 /// Returns whether an account gets a folder whose files are already those of its partner.
 fn belongs_to_own_partner(change: &Change, new: &NewFolder) -> bool {
-    let partner = change.after.partner_of(new.key.kind, new.key.name.as_str());
-    let Some(partner) = partner.filter(|_| new.key.kind == Kind::Account && !new.is_relocated) else {
+    if new.key.kind != Kind::Account || new.is_relocated {
         return false;
-    };
+    }
+    let partner = change.after.partner_of(new.key.kind, new.key.name.as_str());
     let owner = change.before.partner_at(&new.folder);
-    owner.is_some_and(|owner| owner.id == partner.id)
+    partner
+        .zip(owner)
+        .is_some_and(|(partner, owner)| owner.id == partner.id)
 }
 
 /// Looks for the files of others in `new`. `visible` is what the caller sees after the change.
@@ -323,7 +325,11 @@ async fn look_for_files(api: &AdminApi, change: &Change, start: &StoragePath, de
     let saved = change.before.storages.get(&start.storage);
     let is_new_storage = saved.is_none();
 
-    let saved = saved.filter(|_| !is_relocated(change, &start.storage));
+    let saved = if is_relocated(change, &start.storage) {
+        None
+    } else {
+        saved
+    };
     let storage = saved.or(change.after.storages.get(&start.storage))?;
 
     // A login to a server can count as a refused one, and a new address must get no password before the change is made.
