@@ -79,8 +79,10 @@ def build_successor():
 def build_base_image(work):
     """Returns an image with this machine's C libraries, so that no registry is needed."""
     for library in re.findall(r"(/\S+) \(", run("ldd", BINARY)):
-        (work / "base" / library[1:]).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(library, work / "base" / library[1:])
+        # The image has no ld.so.cache, which is how this machine finds the libraries of a compiler in another folder.
+        copy = work / "base" / (library[1:] if library.startswith(("/lib", "/usr/lib")) else f"lib/{Path(library).name}")
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(library, copy)
     return pack_image(work, work / "base", "base")
 
 
