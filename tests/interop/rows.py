@@ -87,6 +87,7 @@ class Job:
     def cancel(self):
         """Presses Ctrl-C."""
         self.cancelled.set()
+        self.file.with_name("cancelled").touch()
         if self.process:
             os.killpg(self.process.pid, signal.SIGINT)
 
@@ -227,7 +228,8 @@ class JavaClients:
         with self.lock:
             if self.process is None:
                 self.start()
-        job.process = self.process
+        # The program cancels these from its progress callback, which is harder to notice than the end of the JVM.
+        job.process = None if client in ("jsch", "sshj") else self.process
         if not self.port:
             raise ClientFailed("the JVM did not start\n" + self.log.read_text())
 

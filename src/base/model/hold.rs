@@ -12,9 +12,26 @@ use serde::{Deserialize, Serialize};
 /// page boundary. On AMD Zen 3, that copy is four times slower if the source is page-aligned.
 pub const UPLOAD_BLOCK_BYTES: u32 = 255 * 1024 - 32;
 
-/// The length of Paramiko's writes, in bytes. Many whole files are a multiple of it, so this is evidence only while the client
-/// has not confirmed the upload.
-pub const PARAMIKO_BLOCK_BYTES: u64 = 32 * 1024;
+/// The libraries that choose the length of their writes, and close a file that their program cancels: how the SSH version of
+/// each starts, and that length in bytes. The last two fill a packet of 32 KiB, so theirs depend on the length of our handles.
+const LIBRARY_BLOCKS: [(&[u8], u64); 3] = [
+    (b"SSH-2.0-paramiko", 32 * 1024),
+    (b"SSH-2.0-JSCH", 32_698),
+    (b"SSH-2.0-SSHJ", 32_747),
+];
+
+/// Returns the length of the writes of the client with this SSH version, if it is such a library.
+///
+/// Whole files are a multiple of it too often, so this is evidence only while the client has not confirmed the upload.
+pub fn library_block(version: &[u8]) -> Option<u64> {
+    let library = LIBRARY_BLOCKS.iter().find(|(start, _)| version.starts_with(start));
+    library.map(|(_, block)| *block)
+}
+
+/// Returns whether a file of `size` bytes ends on a whole write of one of those libraries.
+pub fn ends_on_library_block(size: u64) -> bool {
+    LIBRARY_BLOCKS.iter().any(|(_, block)| size.is_multiple_of(*block))
+}
 
 /// Why a file is held.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]

@@ -41,8 +41,8 @@ pub(super) struct OpContext {
     pub(super) closing_tracking: Option<Arc<Mutex<Option<Tracking>>>>,
     /// Whether the client never comes back to a file that has arrived.
     pub(super) hands_over_at_once: bool,
-    /// See [`Vfs::with_confirmed_uploads`](crate::Vfs::with_confirmed_uploads).
-    pub(super) confirms_uploads: bool,
+    /// See [`Vfs::with_own_block`](crate::Vfs::with_own_block).
+    pub(super) own_block: Option<u64>,
     pub(super) partial_view: PartialView,
     /// Whether the client takes a new file for an existing one, and so must be seen to write all of it.
     pub(super) must_write_all: bool,
@@ -181,7 +181,7 @@ impl OpContext {
             allowances: Vec::new(),
             closing_tracking: None,
             hands_over_at_once: false,
-            confirms_uploads: false,
+            own_block: None,
             partial_view: PartialView::Hidden,
             must_write_all: false,
             archiving: Archiving::Normal,

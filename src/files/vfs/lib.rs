@@ -116,8 +116,8 @@ pub struct Vfs {
     /// Whether files that are created or renamed through this handle are recorded as `file-arrived`.
     records_arrivals: bool,
     hands_over_at_once: bool,
-    /// See [`Vfs::with_confirmed_uploads`].
-    confirms_uploads: bool,
+    /// See [`Vfs::with_own_block`].
+    own_block: Option<u64>,
     partial_view: PartialView,
     archiving: Archiving,
 }
@@ -265,7 +265,7 @@ impl Vfs {
             peer: None,
             records_arrivals: true,
             hands_over_at_once: false,
-            confirms_uploads: false,
+            own_block: None,
             partial_view: PartialView::Hidden,
             archiving: Archiving::Normal,
         }
@@ -320,7 +320,7 @@ impl Vfs {
         let mut context = OpContext::new(self.inner.clone(), session.clone(), origin, self.client);
         context.records_arrivals = self.records_arrivals;
         context.hands_over_at_once = self.hands_over_at_once;
-        context.confirms_uploads = self.confirms_uploads;
+        context.own_block = self.own_block;
         context.partial_view = self.partial_view.clone();
         context.archiving = self.archiving.clone();
         context
@@ -351,7 +351,7 @@ impl Vfs {
                 Ok(listing::virtual_folder(self.inner.clock.now()))
             }
             Ok(mut file) if file.file_type == FileType::File => {
-                if context.confirms_uploads {
+                if context.own_block.is_some() {
                     let location = request.mounted.clone().into();
                     context.confirm_upload(&location, &file).boxed().await;
                 }

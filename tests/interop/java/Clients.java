@@ -5,6 +5,7 @@
 
 import com.jcraft.jsch.ChannelSftp;
 import com.jcraft.jsch.JSch;
+import com.jcraft.jsch.SftpProgressMonitor;
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.FileInputStream;
@@ -19,7 +20,9 @@ import java.nio.file.Files;
 import java.security.KeyStore;
 import java.security.cert.CertificateFactory;
 import net.schmizz.sshj.SSHClient;
+import net.schmizz.sshj.common.StreamCopier;
 import net.schmizz.sshj.transport.verification.PromiscuousVerifier;
+import net.schmizz.sshj.xfer.TransferListener;
 import org.apache.camel.CamelContext;
 import org.apache.camel.impl.DefaultCamelContext;
 import org.apache.commons.net.ftp.FTPClient;
@@ -41,6 +44,10 @@ public class Clients {
             String[] fields = line.split("\t");
             return new Job(fields[0], fields[1].equals("upload"), fields[2], fields[3], Integer.parseInt(fields[4]), fields[5],
                     fields[6], new File(fields[7]));
+        }
+
+        boolean isCancelled() {
+            return new File(file.getParentFile(), "cancelled").exists();
         }
 
         String folder() {
@@ -179,6 +186,29 @@ public class Clients {
         }
     }
 
+    // Cancels an upload from within the program, after which JSch and sshj close the file normally.
+    record Progress(Job job) implements SftpProgressMonitor, TransferListener {
+        public void init(int operation, String source, String destination, long size) {}
+
+        public boolean count(long bytes) {
+            return !job.isCancelled();
+        }
+
+        public void end() {}
+
+        public TransferListener directory(String name) {
+            return this;
+        }
+
+        public StreamCopier.Listener file(String name, long size) {
+            return bytes -> {
+                if (job.isCancelled()) {
+                    throw new IOException("cancelled");
+                }
+            };
+        }
+    }
+
     static void sshj(Job job) throws Exception {
         try (var ssh = new SSHClient()) {
             ssh.addHostKeyVerifier(new PromiscuousVerifier());
@@ -187,6 +217,7 @@ public class Clients {
 
             try (var sftp = ssh.newSFTPClient()) {
                 if (job.isUpload) {
+                    sftp.getFileTransfer().setTransferListener(new Progress(job));
                     sftp.put(job.file.getPath(), job.remotePath());
                 } else {
                     sftp.get(job.remotePath(), job.file.getPath());
@@ -205,7 +236,7 @@ public class Clients {
             var sftp = (ChannelSftp) session.openChannel("sftp");
             sftp.connect();
             if (job.isUpload) {
-                sftp.put(job.file.getPath(), job.remotePath());
+                sftp.put(job.file.getPath(), job.remotePath(), new Progress(job));
             } else {
                 sftp.get(job.remotePath(), job.file.getPath());
             }

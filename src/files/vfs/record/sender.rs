@@ -7,7 +7,6 @@ use argosy_events::tracking::Tracking;
 use argosy_model::catalog::tables::file_records::{FileRecord, Progress, RecordId, Stage};
 use argosy_model::catalog::{ObjectId, Operation, StoragePath};
 use argosy_model::clock::UnixMillis;
-use argosy_model::hold::PARAMIKO_BLOCK_BYTES;
 use argosy_model::ids::Name;
 use argosy_records::{Known, Table, handed_over};
 use argosy_storage::{Attributes, FileType, FileVersion, Location, NewName};
@@ -81,11 +80,12 @@ impl Vfs {
         }
     }
 
-    /// Returns a handle for Paramiko, which looks up each file after a finished upload, but not after a cancelled one.
+    /// Returns a handle for a client that always writes this many bytes at a time, and closes a cancelled upload after a whole
+    /// write. It confirms a file of such a size by looking it up or renaming it.
     #[must_use]
-    pub fn with_confirmed_uploads(&self, confirms_uploads: bool) -> Self {
+    pub fn with_own_block(&self, own_block: Option<u64>) -> Self {
         Self {
-            confirms_uploads,
+            own_block,
             ..self.clone()
         }
     }
@@ -150,9 +150,9 @@ impl OpContext {
         }
     }
 
-    /// Returns whether the client confirms its uploads, and would leave a cancelled one at `size`.
+    /// Returns whether the client would leave a cancelled upload at `size`.
     fn ends_on_own_block(&self, size: u64) -> bool {
-        self.confirms_uploads && size > 0 && size.is_multiple_of(PARAMIKO_BLOCK_BYTES)
+        size > 0 && self.own_block.is_some_and(|block| size.is_multiple_of(block))
     }
 
     /// Notes that the client has looked up `file`, which confirms it if this connection has just uploaded it.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
-use argosy_model::hold::{PARAMIKO_BLOCK_BYTES, looks_cancelled};
+use argosy_model::hold::{ends_on_library_block, looks_cancelled};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{FileVersion, Location, MountedPath, Policy};
 use parking_lot::Mutex;
@@ -74,7 +74,7 @@ impl OpContext {
 
     /// Returns whether `file` is an upload that the account has cancelled, and can change only because it is its own.
     fn is_own_cancelled(&self, mounted: &MountedPath, file: &Attributes) -> bool {
-        let ends_on_block = looks_cancelled(file.size) || file.size.is_multiple_of(PARAMIKO_BLOCK_BYTES);
+        let ends_on_block = looks_cancelled(file.size) || ends_on_library_block(file.size);
         if !ends_on_block || self.authorize(Operation::Overwrite, &mounted.path).is_ok() {
             return false;
         }

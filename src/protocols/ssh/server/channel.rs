@@ -127,9 +127,9 @@ impl Subsystem {
         let channel = outlet.channel;
         let inbox = Inbox::new(flow.clone());
 
-        let is_paramiko = version.starts_with(b"SSH-2.0-paramiko");
+        let own_block = argosy_model::hold::library_block(version);
         let serving = sftp::serve(sftp::SftpChannel {
-            vfs: node.vfs.for_client().with_resume().with_confirmed_uploads(is_paramiko),
+            vfs: node.vfs.for_client().with_resume().with_own_block(own_block),
             session: session.clone(),
             clock: node.clock.clone(),
             inbox: inbox.clone(),
