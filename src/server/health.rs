@@ -212,6 +212,7 @@ impl Components {
         argosy_vfs::quota::background::report_metrics(samples, &view, &self.vfs);
         argosy_vfs::Vfs::report_records(samples, &view);
         argosy_vfs::removal::report_metrics(samples, &view);
+        argosy_vfs::storages::moving::report_metrics(samples, &view);
 
         self.clocks.report_metrics(samples);
         self.gateways.report_metrics(samples);

@@ -22,7 +22,7 @@ class Growth(Datacenters):
 
     def pilot(self):
         first = self.nodes[0]
-        first.run("install", "-d", "-o740", "-g740", FOLDER)
+        first.run("mount", "--mkdir", "-t", "tmpfs", "-o", "uid=740,gid=740,mode=750", "tmpfs", FOLDER)
         self.set_objects(OBJECTS + f"  - {{kind: storage, name: files, spec: {{root: {FOLDER}}}}}\n")
         inventory = {"argosy": {"hosts": {first.name: {"ansible_host": first.address}}}}
         (self.folder / "inventory/sites/hosts.json").write_text(json.dumps(inventory))

@@ -216,7 +216,11 @@ fn edited_location_of_a_storage_repeats_no_delivery() {
     ] {
         write(&new.join("in").join(name), content);
     }
-    run(&cluster, &format!("storage set pilot --root {} --wait", new.display())).assert_ok();
+    run(
+        &cluster,
+        &format!("storage set pilot --root {} --adopt-files --wait", new.display()),
+    )
+    .assert_ok();
 
     for (name, content) in [("changed.csv", "CHANGED.CSV"), ("later.csv", "later")] {
         if name == "later.csv" {

@@ -132,6 +132,10 @@ fn as_service(name: &mut Name) -> Mention<'_> {
     Object(Kind::Service, name)
 }
 
+fn as_schedule(name: &mut Name) -> Mention<'_> {
+    Object(Kind::BackupSchedule, name)
+}
+
 fn as_storage(name: &mut Name) -> Mention<'_> {
     Object(Kind::Storage, name)
 }
@@ -155,20 +159,17 @@ impl Violation {
             Self::MemberInheritsTooMany { account } => vec![Object(Kind::Account, account)],
             Self::InheritanceCycle { key, through } => vec![object(key), Object(Kind::Group, through)],
             Self::PortConflict { first, second, port: _ } => vec![as_service(first), as_service(second)],
-            Self::NestedStorages { outer, inner } => vec![as_storage(outer), as_storage(inner)],
             Self::KeyNotDestroyed { key } => vec![Object(Kind::StorageKey, key)],
             Self::EncryptionDisabled { storage }
             | Self::RemoteMigration { storage }
             | Self::CannotMove(storage, _)
             | Self::TenantStorage { storage } => vec![as_storage(storage)],
-            Self::StorageMoving { storage, target } => vec![as_storage(storage), as_storage(target)],
             Self::EncryptedLocation { storage, key } => vec![as_storage(storage), Object(Kind::StorageKey, key)],
-            Self::EncryptedOverlap { storage, other } | Self::TenantSharesLogin { storage, other } => {
-                vec![as_storage(storage), as_storage(other)]
-            }
-            Self::BackupsEncrypted { schedule, storage } => {
-                vec![Object(Kind::BackupSchedule, schedule), as_storage(storage)]
-            }
+            Self::EncryptedOverlap { storage, other }
+            | Self::TenantSharesLogin { storage, other }
+            | Self::StorageMoving { storage, target: other } => vec![as_storage(storage), as_storage(other)],
+            Self::NestedStorages { outer, inner } => vec![as_storage(outer), as_storage(inner)],
+            Self::BackupsEncrypted { schedule, storage } => vec![as_schedule(schedule), as_storage(storage)],
             Self::NoCertificate { service } => vec![as_service(service)],
             Self::UnsignedCertificate { service, certificate } => {
                 vec![as_service(service), Object(Kind::Certificate, certificate)]

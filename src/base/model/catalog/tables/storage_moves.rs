@@ -113,7 +113,7 @@ impl StorageMove {
                 format!("The copies are still in storage `{target}`. Empty it before another move.")
             }
             _ => format!(
-                "It switches by itself. `argosy storage move {name} --wait` follows it, and `--cancel` ends it."
+                "It switches automatically. `argosy storage move {name} --wait` follows it, and `--cancel` ends it."
             ),
         }
     }

@@ -217,7 +217,9 @@ async fn read_through(
         let length = chunk.len();
         hash.update(&chunk);
 
-        if let Some(copy) = copy.filter(|_| length > 0) {
+        if let Some(copy) = copy
+            && length > 0
+        {
             copy.write_at(size, chunk).await?;
         }
         size += length as u64;

@@ -12,6 +12,7 @@ use argosy_model::health::StorageState;
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
+use argosy_util::backoff;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -279,7 +280,7 @@ impl<'a> Run<'a> {
         self.shown.lock().counted = Some(counted.clone());
         self.mirror.count(&counted).await;
 
-        let mut delay = FIRST_DELAY;
+        let mut failures = 0;
         let mut previous = Duration::MAX;
         loop {
             let started = Instant::now();
@@ -305,8 +306,8 @@ impl<'a> Run<'a> {
 
             let Some(obstacle) = obstacle else { return Ok(()) };
             *self.obstacle.lock() = Some(obstacle);
-            sleep(delay).await;
-            delay = LONGEST_DELAY.min(delay * 2);
+            failures += 1;
+            sleep(backoff::delay(FIRST_DELAY, LONGEST_DELAY, failures)).await;
         }
     }
 

@@ -11,8 +11,8 @@ use argosy_model::catalog::tables::storage_moves::MovedFiles;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::{ContentName, MOVED_FOLDER};
+use argosy_util::crypto::sha256;
 use argosy_util::error::Explain;
-use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -91,7 +91,7 @@ impl Manifest {
     }
 
     fn path(started: u64, folder: &VirtualPath) -> Result<VirtualPath, VfsError> {
-        let name = hex::encode(digest(&SHA256, folder.as_bytes()));
+        let name = hex::encode(sha256(folder.as_bytes()));
         let path = Self::folder(started)?.join(name.as_bytes());
         path.map_err(|error| VfsError::InvalidName(error.explain()))
     }
