@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
@@ -303,6 +304,44 @@ fn move_to_garage_and_back_survives_the_loss_of_its_node() {
 }
 
 #[test]
+fn copies_that_are_damaged_or_outdated_are_made_again() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let account = Account::create(&cluster);
+    fs::create_dir_all(account.home.join("folder")).unwrap();
+    fs::create_dir_all(account.home.join("gone/inner")).unwrap();
+    for name in ["cut", "private", "folder/removed", "gone/inner/file"] {
+        account.write_file(name, name.as_bytes());
+    }
+
+    // The move waits as long as there is a link that cannot be copied.
+    let link = cluster.path("files/link");
+    std::os::unix::fs::symlink("/etc", &link).unwrap();
+    cluster.create_storage("new", "strict");
+    run(&cluster, "storage move files --to new").assert_ok();
+    await_output(&cluster, "storage move files", "/link", true);
+
+    let copy = cluster.path("new").join(&account.name);
+    fs::write(copy.join("cut"), "").unwrap();
+    fs::remove_file(copy.join("folder/removed")).unwrap();
+    fs::remove_dir_all(account.home.join("gone")).unwrap();
+    let modes = [("private", 0o600), ("folder", 0o700)];
+    for (name, mode) in modes {
+        fs::set_permissions(account.home.join(name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    fs::remove_file(link).unwrap();
+    await_move(&cluster, 0);
+    assert!(!copy.join("gone").exists());
+    for name in ["cut", "folder/removed"] {
+        assert_eq!(fs::read_to_string(copy.join(name)).unwrap(), name);
+    }
+    for (name, mode) in modes {
+        assert_eq!(copy.join(name).metadata().unwrap().permissions().mode() & 0o777, mode);
+    }
+}
+
+#[test]
 fn move_needs_an_empty_and_unused_target_and_can_be_cancelled() {
     let _guard = concurrent_guard();
     let cluster = start_with_partner(1);
@@ -324,7 +363,8 @@ fn move_needs_an_empty_and_unused_target_and_can_be_cancelled() {
     refused("storage delete new --yes", "is being moved");
     refused("transfer create stray --from new:/in --to files:/out", "is being moved");
 
-    run(&cluster, "storage move files --cancel").assert_ok();
+    let cancelled = run(&cluster, "storage move files --cancel").assert_ok().stdout;
+    assert!(cancelled.contains("No file was copied"), "{cancelled}");
     refused("storage move files --wait", "has not been moved");
     assert_eq!(fs::read_to_string(&foreign).unwrap(), "not ours");
 

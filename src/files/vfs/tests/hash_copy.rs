@@ -265,7 +265,9 @@ async fn kernel_and_buffered_copy_trigger_writeback() {
         let target = alice.open("/b", &writing()).await.unwrap();
         assert_eq!(source.copy_to(0, None, &target, 0).await, Ok(STRICT_WRITEBACK_BYTES));
         assert_eq!(
-            argosy_storage::posix::testing::writeback_offset(&*target.inner().file),
+            argosy_storage::posix::testing::writeback_offset(crate::storages::moving::backend_file(
+                &*target.inner().file
+            )),
             STRICT_WRITEBACK_BYTES
         );
     }

@@ -221,10 +221,16 @@ async fn only_a_read_of_a_file_with_a_name_closes_inline() {
     let alice = User::alice(&fixture);
     let read = alice.open("/a", &reading()).await.unwrap();
     let upload = alice.start_upload("/b", b"small").await;
-    assert!(!testing::can_close_inline(&*upload.inner().file));
-    assert!(testing::can_close_inline(&*read.inner().file));
+    assert!(!testing::can_close_inline(crate::storages::moving::backend_file(
+        &*upload.inner().file
+    )));
+    assert!(testing::can_close_inline(crate::storages::moving::backend_file(
+        &*read.inner().file
+    )));
     std::fs::remove_file(fixture.on_disk("a")).unwrap();
-    assert!(!testing::can_close_inline(&*read.inner().file));
+    assert!(!testing::can_close_inline(crate::storages::moving::backend_file(
+        &*read.inner().file
+    )));
 }
 
 #[tokio::test]

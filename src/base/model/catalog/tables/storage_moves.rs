@@ -109,8 +109,9 @@ impl StorageMove {
             MovePhase::Switched => format!(
                 "The old files are still in {from}. Make a backup with `argosy backup create`, because earlier ones name that location."
             ),
+            MovePhase::Cancelled if self.progress.files == 0 => "No file was copied.".to_owned(),
             MovePhase::Cancelled => {
-                format!("The copies are still in storage `{target}`. Empty it before another move.")
+                format!("The copies are still in storage `{target}`. Another move needs an empty location.")
             }
             _ => format!(
                 "It switches automatically. `argosy storage move {name} --wait` follows it, and `--cancel` ends it."

@@ -118,6 +118,14 @@ pub(super) struct Writing {
     pass: Mutex<Option<Pass>>,
 }
 
+/// Returns the file that the backend has opened, because a backend recognizes only its own.
+pub(crate) fn backend_file(file: &dyn File) -> &dyn File {
+    let any = file as &dyn std::any::Any;
+    let download = any.downcast_ref::<Download>().map(|file| &*file.stored);
+    let upload = any.downcast_ref::<Upload>().map(|file| &*file.stored as &dyn File);
+    download.or(upload).unwrap_or(file)
+}
+
 impl Download {
     pub fn new(stored: Arc<dyn File>, original: Original) -> Self {
         let opened = original.open_result(stored.open_result());
@@ -265,12 +273,7 @@ impl WritableFile for Upload {
         offset: u64,
         length: u64,
     ) -> Result<Option<u64>, VfsError> {
-        // A backend recognizes only its own files.
-        let any = source as &dyn std::any::Any;
-        let download = any.downcast_ref::<Download>().map(|file| &*file.stored);
-        let upload = any.downcast_ref::<Self>().map(|file| &*file.stored as &dyn File);
-        let source = download.or(upload).unwrap_or(source);
-
+        let source = backend_file(source);
         let [from, to] =
             [source.open_result(), self.open_result()].map(|it| it.location.mounted.storage.spec.location());
         if from != to {

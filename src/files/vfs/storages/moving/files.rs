@@ -113,6 +113,20 @@ impl Files {
         }
     }
 
+    /// Creates a folder unless it exists, and gives it `mode` if the storage has modes.
+    pub async fn copy_folder(&self, path: &VirtualPath, mode: u32) -> Result<(), VfsError> {
+        self.create_folder(path, Some(mode)).await?;
+        if !self.storage.spec.capabilities().mounted {
+            return Ok(());
+        }
+
+        let change = AttributeChange {
+            mode: Some(mode),
+            ..AttributeChange::default()
+        };
+        self.backend.set_attributes(&self.request(path), &change, false).await
+    }
+
     /// Removes a file, a link or an empty folder, if it exists.
     pub async fn remove(&self, path: &VirtualPath, file_type: FileType) -> Result<(), VfsError> {
         let request = self.request(path);
@@ -148,6 +162,7 @@ impl Files {
 
             if self.storage.spec.capabilities().keeps_times {
                 let change = AttributeChange {
+                    mode: Some(original.mode),
                     times: Some((original.accessed, original.modified)),
                     ..AttributeChange::default()
                 };

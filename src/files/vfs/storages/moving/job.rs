@@ -125,6 +125,13 @@ impl Obstacle {
     }
 }
 
+/// A pass that has compared every copy with the target. A short one is repeated in the pause, and a long one must be recent.
+#[derive(Clone, Copy)]
+struct Comparison {
+    duration: Duration,
+    ended: Instant,
+}
+
 /// A move, for as long as the settings of its two storages stay the same.
 pub(super) struct Run<'a> {
     pub node: &'a NodeHandle,
@@ -282,6 +289,7 @@ impl<'a> Run<'a> {
 
         let mut failures = 0;
         let mut previous = Duration::MAX;
+        let mut comparison = None;
         loop {
             let started = Instant::now();
             let mut obstacle = self.pass().await;
@@ -301,6 +309,14 @@ impl<'a> Run<'a> {
                 }
 
                 *self.obstacle.lock() = None;
+                match comparison {
+                    Some(Comparison { duration, .. }) if duration <= SHORT_PASS => self.mirror.distrust_target(),
+                    Some(Comparison { duration, ended }) if ended.elapsed() <= 3 * duration => {}
+                    _ => {
+                        comparison = Some(self.compare_target().await);
+                        continue;
+                    }
+                }
                 obstacle = self.pause_and_switch(duration).await?;
             }
 
@@ -326,7 +342,7 @@ impl<'a> Run<'a> {
                 Some(obstacle)
             } else {
                 self.mirror.find_entry_of_target().await?.map(|name| Obstacle {
-                    reason: "the target is not empty; empty it, or cancel the move".to_owned(),
+                    reason: "the target is not empty; cancel the move, and choose an empty location".to_owned(),
                     files: vec![format!("/{}", String::from_utf8_lossy(&name))],
                 })
             };
@@ -373,6 +389,18 @@ impl<'a> Run<'a> {
 
         let reason = format!("files or folders cannot be copied ({failed}); correct, rename or remove them");
         (failed > 0).then_some(Obstacle { reason, files })
+    }
+
+    /// Makes a pass that lists the target too. The next one reports what has failed.
+    async fn compare_target(&self) -> Comparison {
+        let started = Instant::now();
+        self.mirror.distrust_target();
+        self.pass().await;
+
+        Comparison {
+            duration: started.elapsed(),
+            ended: Instant::now(),
+        }
     }
 
     /// Returns why a pause would fail or take too long, after a pass that took `duration`.

@@ -32,6 +32,7 @@ const MAX_CACHED_ENTRIES: usize = 250_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Copied {
     pub file_type: FileType,
+    /// For a folder, its mode.
     size: u64,
     original_tag: u64,
     original_modified: UnixMillis,
@@ -44,7 +45,10 @@ impl Copied {
     pub fn new(original: &Attributes, copy: &Attributes) -> Self {
         Self {
             file_type: original.file_type,
-            size: original.size,
+            size: match original.file_type {
+                FileType::Folder => original.mode.into(),
+                _ => original.size,
+            },
             original_tag: original.version_tag,
             original_modified: original.modified,
             original_changed: original.changed,
@@ -67,15 +71,17 @@ impl Copied {
             && self.original_tag == original.version_tag
             && self.original_modified == original.modified
             && self.original_changed == original.changed;
-        self.file_type == original.file_type && (has_version || self.file_type == FileType::Folder)
+        match original.file_type {
+            FileType::Folder => self.file_type == FileType::Folder && self.size == u64::from(original.mode),
+            file_type => self.file_type == file_type && has_version,
+        }
     }
 
     /// Returns whether `stored` is the copy, and is unchanged.
     pub fn is_stored_as(&self, stored: &Attributes) -> bool {
-        self.file_type == stored.file_type
-            && self.size == stored.size
-            && self.copy_tag == stored.version_tag
-            && self.copy_modified == stored.modified
+        let has_version =
+            self.size == stored.size && self.copy_tag == stored.version_tag && self.copy_modified == stored.modified;
+        self.file_type == stored.file_type && (has_version || self.file_type == FileType::Folder)
     }
 }
 
@@ -263,6 +269,7 @@ mod tests {
     fn file(size: u64, version_tag: u64, modified: i64, changed: i64) -> Attributes {
         Attributes {
             version_tag,
+            accessed: UnixMillis(0),
             changed: UnixMillis(changed),
             ..Attributes::file(size, UnixMillis(modified))
         }

@@ -1,7 +1,7 @@
 //! Makes the target of a move equal to the storage, one folder at a time.
 //!
-//! The manifests say what has a verified copy, so a new run repeats little. It compares each with the target once. After
-//! that, a folder whose listing is unchanged costs only that listing.
+//! The manifests say what has a verified copy, so a new run repeats little. It compares each with the target at its start, and
+//! again before the switch. In between, a folder whose listing is unchanged costs only that listing.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -170,6 +170,11 @@ impl Mirror {
         UnixMillis(self.state.copied_until.load(Ordering::Relaxed))
     }
 
+    /// Makes the next pass compare every folder with the target, which someone else may have changed.
+    pub fn distrust_target(&self) {
+        self.state.equal.lock().clear();
+    }
+
     /// Returns the name of an entry of the target, if it has any.
     pub async fn find_entry_of_target(&self) -> Result<Option<Bytes>, VfsError> {
         let root = VirtualPath::root();
@@ -266,7 +271,10 @@ impl Mirror {
         tally: &Arc<Tally>,
     ) -> Result<(), VfsError> {
         let mut digest = FolderDigest::EMPTY;
-        entries.iter().for_each(|it| digest.add(&it.name, &it.attributes));
+        for Entry { name, attributes } in &entries {
+            // The version of a folder does not count, so its mode must.
+            digest.add(&[&name[..], &attributes.mode.to_be_bytes()].concat(), attributes);
+        }
         tally.found.add_files(&entries);
 
         if known == Some(digest) {
@@ -306,8 +314,10 @@ impl Mirror {
         original: Option<&Attributes>,
         tally: &Tally,
     ) -> Result<Updated, VfsError> {
-        let is_file = original.is_some_and(|it| it.file_type == FileType::File);
-        if let Some(existing) = existing.filter(|it| *it != FileType::File || !is_file) {
+        let stays = existing == original.map(|it| it.file_type) && existing != Some(FileType::Link);
+        if let Some(existing) = existing
+            && !stays
+        {
             self.remove_tree(path, existing).await?;
         }
         let Some(original) = original else {
@@ -317,7 +327,7 @@ impl Mirror {
         let copy = match original.file_type {
             FileType::Folder => {
                 self.check_fence().await?;
-                self.target.create_folder(path, Some(original.mode)).await?;
+                self.target.copy_folder(path, original.mode).await?;
                 original.clone()
             }
             FileType::Link => {
@@ -353,18 +363,29 @@ impl Mirror {
     }
 
     async fn remove_tree(&self, path: &VirtualPath, file_type: FileType) -> Result<(), VfsError> {
-        if file_type == FileType::Folder {
-            let entries = match self.target.list(path).await {
+        // A folder comes before its entries, so it is removed after them.
+        let mut doomed = vec![(path.clone(), file_type)];
+        let mut listed = 0;
+        while let Some((path, file_type)) = doomed.get(listed).cloned() {
+            listed += 1;
+            if file_type != FileType::Folder {
+                continue;
+            }
+
+            let entries = match self.target.list(&path).await {
                 Err(VfsError::NotFound) => Vec::new(),
                 entries => entries?,
             };
             for entry in entries {
-                Box::pin(self.remove_tree(&join(path, &entry.name)?, entry.attributes.file_type)).await?;
+                doomed.push((join(&path, &entry.name)?, entry.attributes.file_type));
             }
         }
 
-        self.check_fence().await?;
-        self.target.remove(path, file_type).await
+        while let Some((path, file_type)) = doomed.pop() {
+            self.check_fence().await?;
+            self.target.remove(&path, file_type).await?;
+        }
+        Ok(())
     }
 
     async fn check_fence(&self) -> Result<(), VfsError> {

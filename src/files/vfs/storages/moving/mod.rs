@@ -29,6 +29,8 @@ mod switch;
 use argosy_events::metrics::Samples;
 use argosy_model::catalog::View;
 
+#[cfg(test)]
+pub(crate) use self::file::backend_file;
 pub(crate) use self::gate::{Gates, Work};
 pub use self::job::StorageMoveJob;
 pub(crate) use self::layer::MoveLayer;

@@ -83,7 +83,8 @@ async fn session_resumes_upload_that_has_just_lost_its_last_writer() {
     let alice = User::alice(&fixture);
     let old = alice.start_upload("/big", b"12345").await;
     // The two steps of dropping `old`, with the open between them.
-    let finish_release = argosy_storage::posix::testing::start_release(&*old.inner().file);
+    let finish_release =
+        argosy_storage::posix::testing::start_release(crate::storages::moving::backend_file(&*old.inner().file));
     let resumed = alice.open("/big", &resuming()).await.unwrap();
     finish_release();
     old.suppress_event();
