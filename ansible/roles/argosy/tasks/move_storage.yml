@@ -27,7 +27,7 @@
     - name: Wait for the switch; for the progress, run argosy storage move {{ argosy_storage_to_move }}
       ansible.builtin.command:
         argv: [/usr/bin/argosy, storage, move, "{{ argosy_storage_to_move }}", --output, json]
-      when: argosy_move_started is changed
+      when: argosy_move_started is not skipped
       register: argosy_move
       # The node may be restarted meanwhile.
       until: argosy_move.rc == 0 and (argosy_move.stdout | from_json).latest.phase in ['switched', 'cancelled']
@@ -38,4 +38,4 @@
     - name: Stop after a move that was cancelled
       ansible.builtin.fail:
         msg: The move was cancelled, so no node has joined
-      when: argosy_move_started is changed and (argosy_move.stdout | from_json).latest.phase == 'cancelled'
+      when: argosy_move_started is not skipped and (argosy_move.stdout | from_json).latest.phase == 'cancelled'
