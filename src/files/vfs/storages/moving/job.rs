@@ -14,6 +14,7 @@ use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_util::backoff;
 use async_trait::async_trait;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -74,7 +75,10 @@ impl Job for StorageMoveJob {
         Box::pin(async move {
             loop {
                 if let Some(run) = Run::new(&job, &name, &lease) {
-                    tokio::select! { result = run.advance() => result?, result = run.report_while_current() => result? }
+                    tokio::select! {
+                    result = run.advance().boxed() => result?,
+                    result = run.report_while_current().boxed() => result?,
+                    }
                 }
                 sleep(REPORT_INTERVAL).await;
             }
@@ -276,7 +280,7 @@ impl<'a> Run<'a> {
 
     async fn advance(&self) -> Result<(), JobError> {
         match self.current().map(|running| running.phase) {
-            Some(MovePhase::Preparing) => self.prepare().await?,
+            Some(MovePhase::Preparing) => self.prepare().boxed().await?,
             Some(_) => {}
             None => return Ok(()),
         }
@@ -285,7 +289,7 @@ impl<'a> Run<'a> {
 
         let counted = Arc::<Counter>::default();
         self.shown.lock().counted = Some(counted.clone());
-        self.mirror.count(&counted).await;
+        self.mirror.count(&counted).boxed().await;
 
         let mut failures = 0;
         let mut previous = Duration::MAX;
@@ -317,7 +321,7 @@ impl<'a> Run<'a> {
                         continue;
                     }
                 }
-                obstacle = self.pause_and_switch(duration).await?;
+                obstacle = self.pause_and_switch(duration).boxed().await?;
             }
 
             let Some(obstacle) = obstacle else { return Ok(()) };
@@ -333,7 +337,7 @@ impl<'a> Run<'a> {
             let answers = self.members.ask(None).await;
             let obstacle = if let Some(node) = answers.silent.iter().chain(&answers.fenced).next() {
                 Some(Obstacle::new(format!(
-                    "node {node} does not answer; start it or remove it"
+                    "node {node} is unreachable; start it or remove it"
                 )))
             } else if !answers.all(self.mirror.started, |_| true) {
                 sleep(PAUSE_POLL_INTERVAL).await;
@@ -382,7 +386,7 @@ impl<'a> Run<'a> {
             shown.tally = tally.clone();
         }
 
-        self.mirror.pass(&tally).await;
+        self.mirror.pass(&tally).boxed().await;
         let failed = tally.failed.load(Ordering::Relaxed);
         let files = tally.failures.lock().clone();
         *self.shown.lock() = Shown { counted: None, tally };
@@ -417,7 +421,7 @@ impl<'a> Run<'a> {
 
         let answers = self.members.ask(None).await;
         if let Some(node) = answers.silent.first() {
-            return Some(Obstacle::new(format!("node {node} does not answer")));
+            return Some(Obstacle::new(format!("node {node} is unreachable")));
         }
 
         let mut files = Vec::new();
@@ -449,12 +453,12 @@ impl<'a> Run<'a> {
                 "copying the last changes took too long; it is tried again",
             ))
         };
-        let obstacle = timeout(limit, self.copy_rest(pause))
+        let obstacle = timeout(limit, self.copy_rest(pause).boxed())
             .await
             .unwrap_or_else(|_| too_slow());
         let outcome = match obstacle {
             Some(obstacle) => Ok(Some(obstacle)),
-            None => self.switch(pause).await.map(|()| None),
+            None => self.switch(pause).boxed().await.map(|()| None),
         };
 
         if !matches!(outcome, Ok(None)) {

@@ -16,8 +16,9 @@ use argosy_storage::names::{MOVED_FOLDER, is_nfs_deleted};
 use argosy_util::error::{Explain, Message};
 use argosy_util::text::excerpt;
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -148,7 +149,7 @@ fn subfolders(folder: &VirtualPath, entries: &[Entry]) -> Vec<VirtualPath> {
 }
 
 /// Calls `visit` for the root, and for every folder that it returns.
-async fn walk<F: Future<Output = Vec<VirtualPath>>>(visit: impl Fn(VirtualPath) -> F) {
+async fn walk<'a>(visit: impl Fn(VirtualPath) -> BoxFuture<'a, Vec<VirtualPath>>) {
     let mut waiting = vec![VirtualPath::root()];
     let mut running = FuturesUnordered::new();
     loop {
@@ -194,10 +195,12 @@ impl Mirror {
 
     /// Counts the files of the storage. The passes report what cannot be listed.
     pub async fn count(&self, found: &Counter) {
-        walk(|folder| async move {
-            let entries = self.list_source(&folder).await.unwrap_or_default();
-            found.add_files(&entries);
-            subfolders(&folder, &entries)
+        walk(|folder| {
+            Box::pin(async move {
+                let entries = self.list_source(&folder).await.unwrap_or_default();
+                found.add_files(&entries);
+                subfolders(&folder, &entries)
+            })
         })
         .await;
     }
@@ -207,25 +210,27 @@ impl Mirror {
         // A folder that this pass does not reach may be removed from the target.
         let equal = &std::mem::take(&mut *self.state.equal.lock());
 
-        walk(|folder| async move {
-            let entries = match self.list_source(&folder).await {
-                Ok(entries) => entries,
-                Err(VfsError::NotFound | VfsError::NotFolder) if !folder.is_root() => {
-                    tally.vanished.fetch_add(1, Ordering::Relaxed);
-                    return Vec::new();
-                }
-                Err(error) => {
-                    tally.fail(&folder, &error);
-                    return Vec::new();
-                }
-            };
+        walk(|folder| {
+            Box::pin(async move {
+                let entries = match self.list_source(&folder).await {
+                    Ok(entries) => entries,
+                    Err(VfsError::NotFound | VfsError::NotFolder) if !folder.is_root() => {
+                        tally.vanished.fetch_add(1, Ordering::Relaxed);
+                        return Vec::new();
+                    }
+                    Err(error) => {
+                        tally.fail(&folder, &error);
+                        return Vec::new();
+                    }
+                };
 
-            let inner = subfolders(&folder, &entries);
-            let known = equal.get(&folder).copied();
-            if let Err(error) = self.update_folder(&folder, entries, known, tally).await {
-                tally.fail(&folder, &error);
-            }
-            inner
+                let inner = subfolders(&folder, &entries);
+                let known = equal.get(&folder).copied();
+                if let Err(error) = self.update_folder(&folder, entries, known, tally).boxed().await {
+                    tally.fail(&folder, &error);
+                }
+                inner
+            })
         })
         .await;
     }
@@ -246,7 +251,7 @@ impl Mirror {
 
     /// Returns every entry that a folder of the target has. Unless `is_known`, the manifest may be out of date.
     async fn read_target(&self, folder: &VirtualPath, is_known: bool) -> Result<Manifest, VfsError> {
-        let recorded = Manifest::load(&self.target, self.started, folder);
+        let recorded = Manifest::load(&self.target, self.started, folder).boxed();
         if is_known {
             return recorded.await;
         }
@@ -299,7 +304,7 @@ impl Mirror {
             is_equal: true,
         };
 
-        update.apply(entries).await?;
+        update.apply(entries).boxed().await?;
         if update.is_equal {
             self.state.equal.lock().insert(folder.clone(), digest);
         }
@@ -334,7 +339,7 @@ impl Mirror {
                 self.check_fence().await?;
                 self.target.copy_link(&self.source, path).await?
             }
-            _ => match self.copy_file(path, original, tally).await? {
+            _ => match self.copy_file(path, original, tally).boxed().await? {
                 Some(copy) => copy,
                 None => return Ok(Updated::Vanished),
             },
@@ -454,7 +459,10 @@ impl FolderUpdate<'_> {
         let tally = self.tally.clone();
         self.running.spawn(async move {
             let _turn = turn;
-            let result = mirror.update_entry(&path, existing, original.as_ref(), &tally).await;
+            let result = mirror
+                .update_entry(&path, existing, original.as_ref(), &tally)
+                .boxed()
+                .await;
             (name, result)
         });
 
@@ -501,7 +509,10 @@ impl FolderUpdate<'_> {
         }
 
         mirror.check_fence().await?;
-        self.manifest.save(&mirror.target, mirror.started, self.folder).await?;
+        self.manifest
+            .save(&mirror.target, mirror.started, self.folder)
+            .boxed()
+            .await?;
         self.saved_at = Instant::now();
         Ok(())
     }
