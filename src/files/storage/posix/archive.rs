@@ -150,12 +150,19 @@ impl OpContext {
             let pool = self.posix.pool(storage);
             let mut copier = Copier::default();
             let mut rest = 0..size;
-            while !rest.is_empty()
-                && let copied @ 1.. = copier.step(self, (content, &copy), &rest)?
-            {
-                rest.start += copied;
+            while let Some(data) = first_data(content, &rest) {
+                rest.start = data;
+                match copier.step(self, (content, &copy), &rest)? {
+                    0 => break,
+                    copied => rest.start += copied,
+                }
                 pool.record_progress();
             }
+
+            // The file can end with a hole.
+            let found = fstat(content).map_err(|errno| map_errno("archiving the file", errno))?;
+            rustix::fs::ftruncate(&copy, found.attributes.size.clamp(rest.start, size))
+                .map_err(|errno| map_errno("archiving the file", errno))?;
 
             self.sync_resized_file(storage, &copy)?;
             rustix::fs::renameat(&slot.folder, &name, &slot.folder, &slot.name[..])
@@ -227,11 +234,7 @@ impl OpContext {
         range: std::ops::Range<u64>,
     ) -> Result<bool, StorageError> {
         // The connections of a parallel upload fill each other's holes.
-        let has_data = match rustix::fs::seek(content, SeekFrom::Data(range.start)) {
-            Ok(start) => start < range.end,
-            Err(errno) => errno != Errno::NXIO,
-        };
-        if !has_data {
+        if first_data(content, &range).is_none() {
             return Ok(false);
         }
 
@@ -243,6 +246,16 @@ impl OpContext {
         }
         Ok(true)
     }
+}
+
+/// Returns the first offset in `range` that is not in a hole.
+fn first_data(content: &OwnedFd, range: &std::ops::Range<u64>) -> Option<u64> {
+    let start = match rustix::fs::seek(content, SeekFrom::Data(range.start)) {
+        Ok(start) => start,
+        Err(Errno::NXIO) => return None,
+        Err(_) => range.start,
+    };
+    range.contains(&start).then_some(start)
 }
 
 /// Keeps a fault of the archive from being taken for one of the file.
