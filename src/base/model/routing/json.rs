@@ -22,7 +22,10 @@ struct Input<'a, 't> {
 
 impl Read for Input<'_, '_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let (Some(target), Some(&byte)) = (buffer.first_mut(), self.text.bytes(1).first()) else {
+        let Some(target) = buffer.first_mut() else {
+            return Ok(0);
+        };
+        let Some(&byte) = self.text.bytes(1).first() else {
             return Ok(0);
         };
         *target = byte;

@@ -162,7 +162,9 @@ impl NewFolder {
 /// Returns `false` if it is certain, without trying the change, that `new` gives no object a folder.
 fn may_add_folders(view: &View, name: &Name, new: &Spec) -> bool {
     let old = view.object(&ObjectKey::new(new.kind(), name)).map(|old| old.spec);
-    if let (Some(Spec::Storage(old)), Spec::Storage(new)) = (&old, new) {
+    if let Some(Spec::Storage(old)) = &old
+        && let Spec::Storage(new) = new
+    {
         return old.location() != new.location();
     }
 

@@ -132,9 +132,9 @@ impl Attempt<'_> {
 
     /// Finds the partners for which the record has a copy. They need not be in the group any more.
     pub(super) fn restore_members(&mut self) {
-        let (Some(route), Some(record)) = (self.group_route(), &self.record.earlier) else {
-            return;
-        };
+        let Some(route) = self.group_route() else { return };
+        let Some(record) = &self.record.earlier else { return };
+
         let copies = record.destinations.iter();
         let copies = copies.filter_map(|(key, at)| Some((member_of(key)?, at.step.as_ref()?.handle())));
         let copies = BTreeMap::from_iter(copies);
