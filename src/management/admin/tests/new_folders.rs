@@ -258,3 +258,28 @@ async fn bulk_creation_counts_the_homes_that_it_does_not_name() {
     let response = node.request("POST", "/api/v1/apply", &[ADOPT], &document).await;
     assert!(response.text.contains("2 more findings"), "{}", response.text);
 }
+
+#[tokio::test]
+async fn approver_adopts_the_files_that_a_folder_has_by_then() {
+    let node = site().await;
+    let olga = create_administrator(&node, "olga", "owner").await;
+    let bert = create_administrator(&node, "bert", "owner").await;
+    node.put("settings/cluster", json!({ "approval": true })).await;
+
+    let olga = format!("authorization: Bearer {olga}");
+    let headers = [olga.as_str(), "argosy-reason: needed", ADOPT];
+    let home = spec(&account("/full"));
+    let requested = node.request("PUT", "/api/v1/accounts/bob", &headers, &home).await;
+    assert_eq!(requested.status, 202, "{}", requested.text);
+
+    let id = *node.view().change_requests.all.keys().next().unwrap();
+    let url = format!("/api/v1/change-requests/{id}/approve");
+    let bert = format!("authorization: Bearer {bert}");
+    let refusal = node.request("POST", &url, &[&bert], "{}").await;
+    assert_eq!(refusal.status, 422, "{}", refusal.text);
+    assert!(node.view().account("bob").is_none());
+
+    let approved = node.request("POST", &url, &[&bert, ADOPT], "{}").await;
+    assert_eq!(approved.status, 200, "{}", approved.text);
+    assert!(node.view().account("bob").is_some());
+}

@@ -80,6 +80,7 @@ struct RequestView<'a> {
     access: AccessReview,
     findings: Vec<Finding>,
     is_edit: bool,
+    gives_files: bool,
     safeguard: Option<Safeguard>,
 }
 
@@ -101,6 +102,7 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
     let safeguard = safeguard_of(&ctx, &review).await?;
 
     let shown = review.plan.as_ref().map(Review::of_stored);
+    let gives_files = shown.as_ref().is_some_and(Review::gives_files);
     let Review {
         diffs,
         warnings,
@@ -118,6 +120,7 @@ async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
         access,
         findings,
         is_edit,
+        gives_files,
         safeguard,
     })
 }

@@ -40,7 +40,7 @@ impl Observation {
 }
 
 /// Refuses a transaction because of what is in its folders or on its ports.
-pub(super) async fn check(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
+pub async fn check(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
     new_folders::check(api, caller, transaction).boxed().await?;
     moved_ports::check(api, caller, transaction).boxed().await
 }

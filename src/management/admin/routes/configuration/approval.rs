@@ -15,7 +15,7 @@ use argosy_node::local_user;
 use futures_util::FutureExt;
 
 use crate::changes::approval::describe;
-use crate::changes::{plan, propose};
+use crate::changes::{observed, plan, propose};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{self, cut_page, page_size, read_view};
 use crate::security::authn::Caller;
@@ -81,12 +81,16 @@ fn pending_transaction(call: &Call, request: &ChangeRequest) -> Option<Transacti
 
 /// Plans `transaction` as far as the caller sees its effects, whether or not the caller could make it.
 async fn review(call: &Call, transaction: Transaction) -> Result<plan::Review, Problem> {
-    let reader = Caller {
+    plan::review(call, &reader(call), transaction).boxed().await
+}
+
+/// Returns a caller who sees what this one sees, and may make any change.
+fn reader(call: &Call) -> Caller {
+    Caller {
         actor: local_user::node_actor(&call.node.name),
         approval: ApprovalOptions::default(),
         ..call.caller.clone()
-    };
-    plan::review(call, &reader, transaction).boxed().await
+    }
 }
 
 fn decision(request: u64, approves: bool) -> Transaction {
@@ -169,6 +173,9 @@ async fn approve(
             let detail = "the change would now have other effects than those that you reviewed; nothing was changed";
             return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("review it again"));
         }
+
+        // Files can have arrived in a folder, and a port can have been taken, since the request.
+        observed::check(&call, &reader(&call), &transaction).boxed().await?;
     }
 
     let new_account = match &transaction.puts[..] {
