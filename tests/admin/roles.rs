@@ -85,6 +85,7 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/reports/{report}/mail", "owner"),
     ("GET", "/api/v1/events", "auditor"),
     ("GET", "/api/v1/events/follow", "auditor"),
+    ("POST", "/api/v1/identity-providers/{name}/reassign", "owner"),
     ("POST", "/api/v1/identity-providers/{name}/test", "owner"),
     ("POST", "/api/v1/scanners/{name}/test", "owner"),
     ("POST", "/api/v1/storages/{name}/test", "owner"),

@@ -168,6 +168,14 @@ fn openldap_users_log_in_until_they_are_disabled() {
         slapd.set(&user_dn("bob"), attribute, &[]);
     }
 
+    // A new person under a former one's name gets the folder only when an owner says so.
+    slapd.apply(&format!("dn: {}\nchangetype: delete\n", user_dn("bob")));
+    let namesake = slapd.add_user(&cluster, "bob");
+    assert_refused(&cluster, &by_key(&namesake), "earlier user of that name");
+    let reassign = ["identity-provider", "reassign", "directory", "--user", "bob"];
+    cluster.cli(0, &reassign, b"").assert_ok();
+    eventually("the namesake's login", limits::LINE, || by_key(&namesake).attempt());
+
     // An outage stops only new logins to the directory. Pooled connections do not outlive the server.
     let mut session = open_session(&by_key(&alice));
     slapd.restart();

@@ -6,6 +6,7 @@
 mod challenge;
 mod diagnose;
 mod expired_password;
+mod folders;
 mod recheck;
 mod sign_on;
 
@@ -333,14 +334,17 @@ impl Authenticator {
     ) -> Result<Principal, AuthError> {
         let view = self.inner.node.view();
         TotpUser::external(&identity, false).check_spelling(&view)?;
-        let principal = Principal::external(identity, credential);
+        let principal = Principal::external(identity.clone(), credential);
         let account = self
             .auth_context(&view, service, client_ip)
             .check_principal(&principal)?;
         match inherit::required_auth(&view, &account.spec) {
             RequiredAuth::Key if principal.credential.has_password() => Err(AuthError::PasswordNotAllowed),
             RequiredAuth::Password if principal.credential.has_key() => Err(AuthError::KeyNotAllowed),
-            _ => Ok(principal),
+            _ => {
+                self.record_folder_holder(&view, &identity, &account);
+                Ok(principal)
+            }
         }
     }
 

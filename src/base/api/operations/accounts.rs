@@ -15,7 +15,7 @@ use crate::Open;
 use crate::changes::Changed;
 use crate::limits::MAX_CREATED_FOLDERS;
 use crate::objects::NamePattern;
-use crate::options::{Paging, WriteOptions};
+use crate::options::{Paging, Revision, WriteOptions};
 
 operations! {
     /// Check whether an account may log in and perform an operation, as this node would decide.
@@ -32,6 +32,10 @@ operations! {
         Query pattern: NamePattern,
         Query page: Paging,
     } -> ExternalUsers;
+    /// Give the folders of an external user's name, with their files, to the next user who logs in under it.
+    ReassignFolders: POST "/api/v1/identity-providers/{name}/reassign", Owner {
+        Path name: Name, Body users: ReassignedUsers,
+    } -> Revision;
 
     /// Create folders at paths as an account sees them.
     CreateFolders: POST "/api/v1/accounts/{name}/folders", Operator + Tenants {
@@ -304,3 +308,13 @@ pub struct TotpEnrollment {
 }
 
 display_as_serialized!(CredentialType);
+
+/// The names whose folders are reassigned.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ReassignedUsers {
+    /// The name of one user.
+    pub user: Option<Name>,
+    /// Every name, as after a migration of the directory that has changed the IDs of its users.
+    pub all: bool,
+}

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::history::{self, ChargedRevision, HistoryRetention, Record, RetentionClass};
 use argosy_model::catalog::tables::change_requests::Person;
+use argosy_model::catalog::tables::folder_holders::HolderOp;
 use argosy_model::catalog::tables::handler_cursors::Creation;
 use argosy_model::catalog::tables::totp_usage::TotpOp;
 use argosy_model::catalog::tables::{LastUse, last_applied, migrations, operational, storage_files};
@@ -612,6 +613,13 @@ fn change_operational(
         }
     }
 
+    for (key, put) in touched.iter().filter(|(key, _)| key.kind == Kind::IdentityProvider) {
+        if put.is_none() {
+            let release = HolderOp::Release { user: None };
+            next.operational.folder_holders.apply(&key.name, &release, &mut changes);
+        }
+    }
+
     for key in touched.keys().filter(|key| key.kind == Kind::Totp) {
         let id = next.totps.get(&key.name).map(|totp| totp.spec.id);
         next.operational.totp.follow(&key.name, id, &mut changes);
@@ -650,8 +658,13 @@ fn change_operational(
     changes.extend(suspensions::follow(before, next, touched, command.at));
 
     for operation in &command.transaction.operational {
-        // Skip an operation on a storage that was deleted after the change was proposed.
-        if matches!(operation, OperationalOp::Files { storage, .. } if !next.storages.contains_key(storage)) {
+        // The object may have been deleted after the change was proposed.
+        let is_obsolete = match operation {
+            OperationalOp::Files { storage, .. } => !next.storages.contains_key(storage),
+            OperationalOp::FolderHolder { provider, .. } => !next.identity_providers.contains_key(provider),
+            _ => false,
+        };
+        if is_obsolete {
             continue;
         }
 

@@ -143,6 +143,11 @@ pub enum NoAccount {
     AmbiguousName,
     #[error("the user's name selects a folder with the files of {0}; give the identity provider a folder of its own")]
     FolderTaken(ObjectKey),
+    #[error(
+        "the user's folder belongs to an earlier user of that name; move its files away, or leave them to this user, \
+         and then run `argosy identity-provider reassign`"
+    )]
+    FolderOfNamesake,
     #[error("the user would inherit from too many groups")]
     TooManyGroups,
 }
@@ -245,14 +250,35 @@ impl ExternalIdentity {
             mounts: self.mounts.iter().map(expand).collect::<Result<_, _>>()?,
             ..template
         };
+
+        let id = provider.id.of_user(&self.subject);
+        let holder = view.operational.folder_holders.holder(&self.provider, &self.username);
+        if holder.is_some_and(|holder| holder != id) && self.has_stable_id() && self.has_template(view, &account) {
+            return Err(NoAccount::FolderOfNamesake);
+        }
+
         Ok(Arc::new(Object {
-            id: provider.id.of_user(&self.subject),
+            id,
             name: self.username.clone(),
             spec: account,
             revision: provider.revision,
             changed_by: provider.changed_by.clone(),
             changed_at: provider.changed_at,
         }))
+    }
+
+    /// Returns whether the provider tells this user from another one of the same name.
+    pub fn has_stable_id(&self) -> bool {
+        self.subject != self.username.as_str()
+    }
+
+    /// Returns whether the user's name selects a folder of their `account`.
+    pub fn has_template(&self, view: &View, account: &Account) -> bool {
+        let provider = view.identity_providers.get(&self.provider);
+        let groups = inherit::groups(view, account).unwrap_or_default();
+        let mut mounts = groups.iter().flat_map(|group| &group.spec.mounts);
+
+        provider.is_some_and(|provider| provider.spec.home.is_some()) || mounts.any(Mount::is_template)
     }
 
     fn expand(&self, view: &View, provider: &IdentityProvider, mount: &Mount) -> Result<Mount, NoAccount> {

@@ -183,6 +183,40 @@ fn accounts_of_a_tenant_decide_nothing_about_external_users() {
 }
 
 #[test]
+fn namesake_gets_a_folder_only_after_its_release() {
+    use crate::catalog::tables::folder_holders::HolderOp;
+
+    let mappings = json!([{ "external": "Staff", "groups": ["staff"] }]);
+    let mut view = view(provider("http", json!({ "group_mappings": mappings })));
+    let person = |subject: &str, groups| ExternalIdentity {
+        subject: subject.to_owned(),
+        ..user("bob", groups)
+    };
+    let apply = |view: &mut View, provider, change| {
+        let holders = &mut view.operational.folder_holders;
+        holders.apply(&name(provider), &change, &mut Vec::new());
+    };
+    let record = |view: &mut View, identity: &ExternalIdentity| {
+        let id = identity.account(view).unwrap().id;
+        apply(view, "corp", HolderOp::Record { user: name("bob"), id });
+    };
+
+    let first = person("1", &["Staff"]);
+    let second = person("2", &["Staff"]);
+    record(&mut view, &first);
+    assert!(first.account(&view).is_ok());
+
+    // Without a template, the name selects no files.
+    record(&mut view, &person("2", &[]));
+    apply(&mut view, "cor", HolderOp::Release { user: None });
+    assert_eq!(second.account(&view), Err(NoAccount::FolderOfNamesake));
+
+    apply(&mut view, "corp", HolderOp::Release { user: None });
+    record(&mut view, &second);
+    assert_eq!(first.account(&view), Err(NoAccount::FolderOfNamesake));
+}
+
+#[test]
 fn local_names_are_found_in_any_case() {
     let mut view = view(provider("http", json!({})));
     for local in ["Åsa", "ÅSA", "Åsa", "bob"] {

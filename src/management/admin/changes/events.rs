@@ -9,6 +9,7 @@ use argosy_cluster::{Committed, ProposeError};
 use argosy_events::partners::{PartnerRole, RelatedPartner};
 use argosy_events::{ChangeStep, Event};
 use argosy_model::catalog::history::Record;
+use argosy_model::catalog::tables::folder_holders::HolderOp;
 use argosy_model::catalog::tables::handler_cursors::HandlerOp;
 use argosy_model::catalog::tables::migrations::MigrationOp;
 use argosy_model::catalog::tables::removals::FileRequest;
@@ -312,6 +313,13 @@ pub(super) fn describe_operation(operation: &OperationalOp) -> Option<String> {
             StorageMoveOp::Cancel => Some(format!("cancel the move of storage `{storage}`")),
             StorageMoveOp::Report { .. } | StorageMoveOp::Switch { .. } => None,
         },
+        OperationalOp::FolderHolder {
+            provider,
+            change: HolderOp::Release { user },
+        } => Some(match user {
+            Some(user) => format!("give the folders of `{provider}/{user}` to the next user of that name"),
+            None => format!("give all folders of the users of `{provider}` to the next users of their names"),
+        }),
         OperationalOp::RunNow(job) => Some(format!("run job {job}")),
         OperationalOp::Resume => Some("resume jobs".to_owned()),
         OperationalOp::Handler { handler, change } => match change {

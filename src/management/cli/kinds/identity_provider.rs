@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
+use argosy_api::accounts::{ReassignFolders, ReassignedUsers};
 use argosy_api::diagnostics::{TestLogin, TestProvider};
-use clap::Subcommand;
+use argosy_model::ids::Name;
+use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::client::Reply;
@@ -20,27 +22,58 @@ pub enum IdentityProviderCommand {
     /// The node that you are connected to asks the provider, even if it is disabled. No session starts, and Argosy counts no
     /// failure, although the directory may. Without a password or key, the user is only looked up. Without --user, only
     /// the connection is tested.
-    Test {
+    Test(TestArgs),
+    /// Give a user the folders of an earlier user of the same name
+    ///
+    /// Such a user is refused until then. The next user to log in under the name gets the files that its folders still have.
+    Reassign {
         #[command(flatten)]
         target: NameArg,
-        /// Name to log in with
-        #[arg(long, value_name = "NAME")]
-        user: Option<String>,
-        /// Prompt for the user's password
-        #[arg(long, requires = "user", conflicts_with = "password_stdin")]
-        password: bool,
-        /// Read the password from the first line of standard input
-        #[arg(long, requires = "user")]
-        password_stdin: bool,
-        /// File with one of the user's SSH public keys
-        #[arg(long, value_name = "FILE", requires = "user")]
-        key_file: Option<PathBuf>,
+        /// Name of the user
+        #[arg(long, value_name = "NAME", required_unless_present = "all")]
+        user: Option<Name>,
+        /// Every name, after a migration that has changed the IDs of the directory's users
+        #[arg(long, conflicts_with = "user")]
+        all: bool,
     },
+}
+
+/// The arguments of `argosy identity-provider test`.
+#[derive(Debug, Args)]
+pub struct TestArgs {
+    #[command(flatten)]
+    target: NameArg,
+    /// Name to log in with
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Prompt for the user's password
+    #[arg(long, requires = "user", conflicts_with = "password_stdin")]
+    password: bool,
+    /// Read the password from the first line of standard input
+    #[arg(long, requires = "user")]
+    password_stdin: bool,
+    /// File with one of the user's SSH public keys
+    #[arg(long, value_name = "FILE", requires = "user")]
+    key_file: Option<PathBuf>,
 }
 
 impl Run for IdentityProviderCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Test {
+        match self {
+            Self::Test(arguments) => arguments.run(context).await,
+            Self::Reassign { target, user, all } => {
+                let name = target.name;
+                let users = ReassignedUsers { user, all };
+                let reply = context.call(ReassignFolders { name, users }).await?;
+                context.print("the next user to log in under a name gets its folders", &reply.json)
+            }
+        }
+    }
+}
+
+impl Run for TestArgs {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let Self {
             target,
             user,
             password,

@@ -1,6 +1,6 @@
 //! People without an account: the users of identity providers, and the holders of share links.
 
-use argosy_api::accounts::{ExternalUsers, ListExternalUsers};
+use argosy_api::accounts::{ExternalUsers, ListExternalUsers, ReassignFolders, ReassignedUsers};
 use argosy_api::objects::NamePattern;
 use argosy_api::usage::{ListShares, RevokeShare, ShareFilter, SharePage};
 
@@ -11,7 +11,7 @@ const PAGE_SIZE: usize = 50;
 /// Returns the routes.
 pub fn routes() -> Router {
     Router::new()
-        .route("/console/directory", get(users))
+        .route("/console/directory", get(users).post(reassign))
         .route("/console/links", get(links).post(revoke))
 }
 
@@ -36,6 +36,16 @@ struct UsersPage<'a> {
 async fn users(ctx: Context) -> Result {
     let page = find(&ctx, ctx.query.get("q").trim(), ctx.paging(PAGE_SIZE)).await?;
     render(&UsersPage { ctx: &ctx, page })
+}
+
+async fn reassign(ctx: Context) -> Result {
+    let name = ctx.form.get("provider").parse()?;
+    let users = ReassignedUsers {
+        user: Some(ctx.form.get("user").parse()?),
+        all: false,
+    };
+    ctx.call(ReassignFolders { name, users }).await?;
+    Ok(ctx.redirect("/console/directory", "The next user of that name gets its folders"))
 }
 
 #[derive(Template)]

@@ -88,7 +88,7 @@ pub fn feature_level(transaction: &Transaction) -> u32 {
     let other_kinds = transaction.deletes.iter().chain(expected).map(|key| key.kind);
     let kinds = put_kinds.chain(other_kinds).map(|kind| kind.metadata().since);
     let operations = transaction.operational.iter().map(|operation| match operation {
-        super::OperationalOp::StorageMove { .. } => 2,
+        super::OperationalOp::StorageMove { .. } | super::OperationalOp::FolderHolder { .. } => 2,
         _ => 0,
     });
     fields.chain(kinds).chain(operations).max().unwrap_or_default()

@@ -11,6 +11,7 @@ pub mod claims;
 pub mod delivered;
 pub mod ephemeral;
 pub mod file_records;
+pub mod folder_holders;
 pub mod handler_cursors;
 pub mod intents;
 pub mod last_applied;

@@ -17,6 +17,7 @@ use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
 use super::delivered::{DeliveredChange, DeliveredFiles};
 use super::file_records::{FileRecords, RecordChange};
+use super::folder_holders::{FolderHolder, HolderOp};
 use super::handler_cursors::{HandlerCursors, HandlerOp};
 use super::intents::{IntentOp, Intents};
 use super::last_applied::LastApplied;
@@ -166,6 +167,8 @@ pub struct OperationalState {
     pub removals: Table<Removal, Arc<Removal>>,
     /// The folders and partners that accounts and partners have had.
     pub past_use: Table<PastUse>,
+    /// The external users to whom templates have given folders.
+    pub folder_holders: Table<FolderHolder>,
     /// Whether the files of each storage are backed up or missing.
     pub storage_files: Table<StorageFiles>,
     /// The moves of whole storages.
@@ -248,6 +251,8 @@ pub enum OperationalOp {
     Files { storage: Name, change: FilesOp },
     /// Changes the move of a storage. It needs feature level 2.
     StorageMove { storage: Name, change: Box<StorageMoveOp> },
+    /// Changes which users of an identity provider hold their folders. It needs feature level 2.
+    FolderHolder { provider: Name, change: HolderOp },
     /// Creates, uses or revokes a share link.
     Share(ShareOp),
     /// Acquires or releases the claim on a key of an object store.
@@ -313,6 +318,7 @@ impl OperationalOp {
             Self::Handler { change, .. } => !matches!(change, HandlerOp::Advance(_)),
             Self::Migration { change, .. } => matches!(change, MigrationOp::Start(_)),
             Self::StorageMove { change, .. } => matches!(**change, StorageMoveOp::Start { .. } | StorageMoveOp::Cancel),
+            Self::FolderHolder { change, .. } => matches!(change, HolderOp::Release { .. }),
             other => matches!(other, Self::Pause { .. } | Self::Resume | Self::RunNow(_)),
         }
     }
@@ -419,6 +425,7 @@ impl OperationalState {
                     self.file_records.forget_versions(storage, revision, changes);
                 }
             }
+            OperationalOp::FolderHolder { provider, change } => self.folder_holders.apply(provider, change, changes),
             OperationalOp::Journal { journal, change } => changes.push(self.journals.apply(journal, *change)),
             OperationalOp::Totp { name, id, change } => changes.push(self.totp.apply(name, *id, change)?),
             OperationalOp::Migration { storage, change } => {
@@ -488,6 +495,7 @@ impl OperationalState {
             || self.quotas.folders.restore(key, row)?
             || self.removals.restore(key, row)?
             || self.past_use.restore(key, row)?
+            || self.folder_holders.restore(key, row)?
             || self.storage_files.restore(key, row)?
             || self.storage_moves.restore(key, row)?
             || self.migrations.restore(key, row)?

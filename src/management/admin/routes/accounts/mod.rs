@@ -1,6 +1,7 @@
 //! The access, credentials, sessions and share links of accounts.
 
 pub mod access;
+mod external_folders;
 pub(super) mod invitation;
 pub(super) mod session;
 mod share;
@@ -12,6 +13,7 @@ use crate::request::dispatch::Route;
 pub(super) fn routes() -> Vec<Route> {
     let subjects = [
         access::routes,
+        external_folders::routes,
         invitation::routes,
         session::routes,
         share::routes,
