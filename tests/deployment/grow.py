@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Grows one node with a folder to three distant sites with Garage, while a client uploads.
+"""Grows one node with a folder to three distant sites with Garage, while a client uploads. The node is killed during the move.
 
 Needs the same as datacenters.py.
 """
 
 import json
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 from datacenters import OBJECTS, SMALL, Datacenters, Uploads
 from machines import GATEWAY, eventually, run
@@ -33,13 +34,35 @@ class Growth(Datacenters):
         (self.folder / "known_hosts").write_text(keys.replace(f"[{first.address}]:2022", "*"))
         run(*self.client_of(first).curl(GATEWAY), "-XMKCOL", f"https://{first.address}/dav/changed")
 
+    def kill_during_move(self, machine, uploads, growth):
+        def is_copying():
+            if growth.done():
+                return True
+            latest = argosy(machine, "storage", "move", "files")["latest"]
+            return latest and latest["phase"] in ("copying", "catching-up")
+
+        eventually("the start of the move", is_copying, PLAYBOOK_TIMEOUT)
+        assert not growth.done(), growth.result()
+        assert not uploads.failures[machine], uploads.failures[machine]
+        machine.run("systemctl", "kill", "--signal=KILL", "argosy")
+
+        # Clients fail while the only node is down.
+        eventually("the restart", lambda: argosy(machine, "storage", "move", "files"))
+        print("  the node was killed, and continues the move at", argosy(machine, "storage", "move", "files")["latest"]["progress"])
+        uploads.wait_for_progress([machine])
+        uploads.failures[machine].clear()
+        uploads.changes[machine].failures.clear()
+
     def grow(self):
         first = self.nodes[0]
         self.set_objects(OBJECTS)
         self.write_inventory(self.nodes)
 
         uploads = Uploads(self, [first])
-        self.playbook("grow").succeeds()
+        with ThreadPoolExecutor() as pool:
+            growth = pool.submit(lambda: self.playbook("grow").succeeds())
+            self.kill_during_move(first, uploads, growth)
+            growth.result()
         uploads.stop([first])
         assert not uploads.changes[first].failures, uploads.changes[first].failures
 

@@ -242,6 +242,7 @@ fn encrypted_folder_moves_to_a_bucket_and_nobody_notices() {
     cluster.encrypt("files");
     let belongings = Belongings::create(&cluster);
     let old = belongings.account.home.join("large");
+    let old_spec = json_of(&cluster, "storage show files")["spec"].clone();
 
     let bucket = ObjectServer::shared(Flavor::Minio).create_bucket("moved-encrypted");
     create_target(&cluster, &bucket.spec());
@@ -254,6 +255,8 @@ fn encrypted_folder_moves_to_a_bucket_and_nobody_notices() {
     belongings.release_held_file();
     assert_eq!(json_of(&cluster, "storage show files")["spec"]["type"], "s3");
     run(&cluster, "storage show new").assert_failed();
+    let refusal = cluster.api(0).put("/api/v1/storages/files", &old_spec).text();
+    assert!(refusal.contains("those files are out of date"), "{refusal}");
     run(&cluster, "storage check files --wait").assert_ok();
     await_output(&cluster, "events search --type storage-moved", "storage-moved", true);
 

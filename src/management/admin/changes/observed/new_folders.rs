@@ -11,6 +11,7 @@ use argosy_api::findings::FindingCode as Code;
 use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::folders::own_mounts;
 use argosy_model::catalog::tables::removals::FileRequest;
+use argosy_model::catalog::tables::storage_moves::MovePhase;
 use argosy_model::catalog::{
     Group, Kind, Mount, ObjectKey, Ref, Spec, StoragePath, Transaction, USERNAME_PLACEHOLDER, View, inherit,
 };
@@ -37,6 +38,8 @@ struct NewFolder {
     folder: StoragePath,
     /// Whether its storage gets another location.
     is_relocated: bool,
+    /// Whether that is the location from which the storage's files were last moved away.
+    is_outdated: bool,
 }
 
 /// Why a new folder must be adopted.
@@ -126,9 +129,16 @@ impl NewFolder {
             _ if self.is_relocated => "choose another location",
             _ => "choose another folder",
         };
-        let hint = format!(
-            "{alternative}; if the files are meant for it, adopt them (`--adopt-files`, or the header `Argosy-Adopt-Files: true`)"
-        );
+        let hint = if self.is_outdated {
+            format!(
+                "the storage was moved away from there, so those files are out of date; use the location that `argosy storage show {}` has",
+                self.folder.storage
+            )
+        } else {
+            format!(
+                "{alternative}; if the files are meant for it, adopt them (`--adopt-files`, or the header `Argosy-Adopt-Files: true`)"
+            )
+        };
 
         let object = if self.is_relocated {
             ObjectKey::new(Kind::Storage, &self.folder.storage)
@@ -226,6 +236,14 @@ fn is_relocated(change: &Change, storage: &Name) -> bool {
         .is_some_and(|(old, new)| old.spec.location() != new.spec.location())
 }
 
+fn returns_to_old_location(change: &Change, storage: &Name) -> bool {
+    let latest = change.before.operational.storage_moves.latest(storage);
+    let finished = latest.filter(|latest| latest.phase == MovePhase::Switched);
+    finished
+        .zip(change.after.storages.get(storage))
+        .is_some_and(|(finished, new)| finished.from == new.spec.location().to_string())
+}
+
 /// Returns the changed objects, the users of relocated storages, and the members of groups that can give them a folder.
 fn affected(change: &Change) -> BTreeSet<ObjectKey> {
     let passes_folders_on = |key: &&ObjectKey| {
@@ -280,8 +298,9 @@ fn new_folders(change: &Change) -> Vec<NewFolder> {
             if is_relocated || !is_examined && !own.any(|outer| folder.is_within(outer)) {
                 found.push(NewFolder {
                     key: key.clone(),
-                    folder,
                     is_relocated,
+                    is_outdated: is_relocated && returns_to_old_location(change, &folder.storage),
+                    folder,
                 });
             }
         }
