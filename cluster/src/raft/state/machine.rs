@@ -10,17 +10,17 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use openraft::entry::EntryPayload;
-use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
+use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{AsyncRuntime, RaftSnapshotBuilder};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::applied_store::{AppliedStore, StateReplacement, StateSnapshot};
 use super::repair::RepairError;
 use super::repair_buffer::RepairBuffer;
-use super::replica::{Replica, RowChange, Rows, on_disk};
+use super::replica::{Replica, Rows, on_disk};
 use super::state_check::{Checkpoints, StateHash};
+use crate::envelope::Blob;
 use crate::envelope::wire::StateHeaderV1;
-use crate::envelope::{ApplyResult, Blob};
 use crate::limits::MAX_APPLY_BATCH;
 use crate::raft::convert;
 use crate::raft::fatal::FatalLatch;
@@ -122,13 +122,6 @@ pub(in crate::raft) struct Machine<M: StateMachine> {
     snapshot_schedule: Arc<SnapshotSchedule>,
 }
 
-/// Entries that have been applied but not yet stored, published and acknowledged.
-struct ApplyBatch<RT: AsyncRuntime> {
-    changes: Vec<RowChange>,
-    responses: Vec<(ApplyResponder<TypeConfig<RT>>, ApplyResult)>,
-    entries: usize,
-}
-
 impl<M: StateMachine> Machine<M> {
     pub(in crate::raft) fn new(
         recovered: RecoveredState,
@@ -157,19 +150,47 @@ impl<M: StateMachine> Machine<M> {
         self.replica.get_mut()
     }
 
-    /// Stores, publishes and acknowledges a batch. This order ensures that a caller can read its own write on this
-    /// node.
-    fn flush_batch<RT: AsyncRuntime>(&mut self, batch: &mut ApplyBatch<RT>) {
-        if batch.entries == 0 {
-            return;
-        }
-        self.applied.apply(std::mem::take(&mut batch.changes));
+    /// Applies `entries`, publishes the result and then responds.
+    fn apply_batch<RT: AsyncRuntime>(&mut self, entries: Vec<EntryResponder<TypeConfig<RT>>>) -> io::Result<()> {
         let published = self.published.clone();
-        published.publish(self.replica());
-        batch.entries = 0;
-        for (responder, result) in batch.responses.drain(..) {
-            responder.send(result);
+        let mut changes = Vec::new();
+        let mut responses = Vec::new();
+
+        for (entry, responder) in entries {
+            let index = entry.log_id.index;
+            self.last_delivered = index;
+            if let EntryPayload::Normal(Blob(bytes)) = &entry.payload {
+                // Count the entry even if it is not applied now, because it stays in the log until the next snapshot.
+                self.snapshot_schedule.record_entry(bytes.len());
+            }
+
+            if self.replica().contains(index) {
+                // A repaired state already includes this entry.
+                continue;
+            }
+            if let Some(repair_buffer) = &mut self.repair_buffer {
+                repair_buffer.push(entry);
+                continue;
+            }
+
+            let applied = self.replica().apply(&entry, &mut changes);
+            let result = applied.map_err(|error| raise_apply_error(&self.fatal, index, &error))?;
+            published.checkpoints().record(index, || self.replica().hash());
+            responses.push((responder, result));
         }
+
+        if responses.is_empty() {
+            return Ok(());
+        }
+        self.applied.apply(changes);
+        published.publish(self.replica());
+
+        for (responder, result) in responses {
+            if let Some(responder) = responder {
+                responder.send(result);
+            }
+        }
+        Ok(())
     }
 
     /// Persists all applied state for a clean shutdown.
@@ -306,50 +327,15 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
         Ok(self.replica().position())
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig<RT>>, io::Error>> + Unpin + Send,
     {
-        let mut batch = ApplyBatch {
-            changes: Vec::new(),
-            responses: Vec::new(),
-            entries: 0,
-        };
-
-        while let Some((entry, responder)) = entries.try_next().await? {
-            let index = entry.log_id.index;
-            self.last_delivered = index;
-            if let EntryPayload::Normal(Blob(bytes)) = &entry.payload {
-                // Count the entry even if it is not applied now, because it stays in the log until the next snapshot.
-                self.snapshot_schedule.record_entry(bytes.len());
-            }
-
-            if self.replica().contains(index) {
-                // A repaired state already includes this entry.
-                continue;
-            }
-            if let Some(repair_buffer) = &mut self.repair_buffer {
-                repair_buffer.push(entry);
-                continue;
-            }
-
+        let mut batches = entries.try_ready_chunks(MAX_APPLY_BATCH);
+        while let Some(entries) = batches.try_next().await.map_err(|error| error.1)? {
             // Even a short command can take seconds, during which heartbeats and votes must continue.
-            let applied = argosy_util::task::in_place(|| self.replica().apply(&entry, &mut batch.changes));
-            let result = match applied {
-                Ok(result) => result,
-                Err(error) => return Err(raise_apply_error(&self.fatal, index, &error)),
-            };
-            let published = self.published.clone();
-            published.checkpoints().record(index, || self.replica().hash());
-
-            batch.entries += 1;
-            batch.responses.extend(responder.map(|responder| (responder, result)));
-            if batch.entries >= MAX_APPLY_BATCH {
-                self.flush_batch(&mut batch);
-            }
+            argosy_util::task::in_place(|| self.apply_batch::<RT>(entries))?;
         }
-
-        self.flush_batch(&mut batch);
         Ok(())
     }
 
