@@ -1,19 +1,14 @@
 //! Delivers one output to the members of a group side by side.
-//!
-//! Each copy follows the protocol with a record of its own. Saving that merges it into the record of the file, and waits
-//! for a commit that began afterwards. So the copies share their commits, and each keeps the order of its steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use parking_lot::Mutex;
+use futures_util::{FutureExt, StreamExt};
 use serde::{Deserialize, Serialize};
 
+use crate::lanes::{Lane, SharedRecord, Task};
 use crate::protocol::{Stop, adopt_outputs};
-use crate::{
-    Content, Destinations, Fault, FaultKind, Fenced, Outputs, Progress, Protocol, Record, Records, Source, Step,
-};
+use crate::{Content, Destinations, Fault, FaultKind, Fenced, Progress, Protocol, Record, Records, Source};
 
 /// Maximum number of copies of one file that are in progress together.
 const MAX_PARALLEL_COPIES: usize = 32;
@@ -63,118 +58,8 @@ pub struct Lineup {
     pub max_open: usize,
 }
 
-/// What is done for each member.
-#[derive(Clone, Copy)]
-enum Task<'a> {
-    Recover,
-    Send(Content<'a>),
-}
-
 /// Why members lack the file.
 type Stops = BTreeMap<u64, Stop>;
-
-/// The record of a file while its copies are in progress.
-struct SharedRecord<'a, R, H> {
-    records: &'a R,
-    merged: Mutex<Merged<H>>,
-    /// The value of [`Merged::changes`] in the last commit. Locked during a commit, and none follows one that has failed.
-    committed: futures_util::lock::Mutex<Result<u64, Fenced>>,
-}
-
-struct Merged<H> {
-    record: Record<H>,
-    /// The temporary objects that each copy in progress is about to discard.
-    garbage: BTreeMap<u64, Vec<H>>,
-    changes: u64,
-}
-
-impl<R: Records<H>, H: Clone> SharedRecord<'_, R, H> {
-    /// Returns the record of the copy for `member`.
-    fn record_of(&self, member: u64) -> Record<H> {
-        let key = member_key(member);
-        let record = &self.merged.lock().record;
-        let progress = record.destinations.get(&key).cloned();
-        let progress = progress.unwrap_or_else(|| Progress::new(Outputs { count: 1, digest: 0 }));
-
-        let mut own = Record::new(&record.version);
-        own.destinations.insert(key, progress);
-        own
-    }
-
-    /// Takes over the record of the copy for `member`, and returns the number of this change.
-    fn merge(&self, member: u64, own: &Record<H>) -> u64 {
-        let key = member_key(member);
-        let merged = &mut *self.merged.lock();
-        merged.record.destinations.remove(&key);
-
-        match own.destinations.get(&key) {
-            Some(progress) if progress.is_complete() => {
-                merged.record.roster.pending.remove(&member);
-                merged.record.roster.served.insert(member);
-            }
-            Some(progress) if progress.step.is_some() || progress.was_in_doubt => {
-                merged.record.destinations.insert(key, progress.clone());
-            }
-            _ => {}
-        }
-
-        merged.garbage.insert(member, own.garbage.clone());
-        merged.changes += 1;
-        merged.changes
-    }
-
-    /// Takes over the last record of the copy for `member`. The next commit has it.
-    fn finish(&self, member: u64, own: Record<H>) {
-        self.merge(member, &own);
-
-        let merged = &mut *self.merged.lock();
-        merged.garbage.remove(&member);
-        merged.record.garbage.extend(own.garbage);
-        merged.record.limit_garbage();
-    }
-
-    /// Waits until the change with this number has been committed.
-    async fn commit(&self, change: u64) -> Result<(), Fenced> {
-        let mut committed = self.committed.lock().await;
-        if committed.clone()? >= change {
-            return Ok(());
-        }
-
-        let (record, changes) = self.snapshot();
-        *committed = self.records.save(Some(&record)).await.map(|()| changes);
-        committed.clone().map(drop)
-    }
-
-    fn snapshot(&self) -> (Record<H>, u64) {
-        let merged = self.merged.lock();
-        let mut record = merged.record.clone();
-        record.garbage.extend(merged.garbage.values().flatten().cloned());
-        (record, merged.changes)
-    }
-
-    /// Returns whether the record has a temporary object for `member`.
-    fn is_open(&self, member: u64) -> bool {
-        self.merged.lock().record.step(&member_key(member)).is_some()
-    }
-}
-
-/// Saves the record of one copy.
-struct MemberRecords<'a, R, H> {
-    shared: &'a SharedRecord<'a, R, H>,
-    member: u64,
-}
-
-impl<R: Records<H>, H: Clone> Records<H> for MemberRecords<'_, R, H> {
-    async fn save(&self, record: Option<&Record<H>>) -> Result<(), Fenced> {
-        let record = record.ok_or_else(|| Fenced("a copy cannot remove the record of its file".to_owned()))?;
-        self.shared.commit(self.shared.merge(self.member, record)).await
-    }
-
-    #[cfg(feature = "injected-bugs")]
-    fn publishes_before_commit(&self) -> bool {
-        self.shared.records.publishes_before_commit()
-    }
-}
 
 /// Returns the members for which `record` has a temporary object.
 fn open_members<H>(record: &Record<H>) -> Vec<u64> {
@@ -263,15 +148,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
         task: Task<'_>,
     ) -> Result<Stops, Fenced> {
         let mut unsettled = open_members(record).len();
-        let shared = SharedRecord {
-            records: self.records,
-            merged: Mutex::new(Merged {
-                record: record.clone(),
-                garbage: BTreeMap::new(),
-                changes: 0,
-            }),
-            committed: futures_util::lock::Mutex::new(Ok(0)),
-        };
+        let shared = SharedRecord::new(self.records, record.clone());
 
         let mut members = lineup.members.into_iter();
         let mut running = FuturesUnordered::new();
@@ -279,13 +156,14 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
         loop {
             let room = lineup.max_open.saturating_sub(unsettled).min(MAX_PARALLEL_COPIES);
             for member in members.by_ref().take(room.saturating_sub(running.len())) {
-                running.push(self.run_copy(&shared, member, task));
+                let copy = self.run_lane(&shared, Lane::Member(member), task);
+                running.push(copy.map(move |result| (member, result)));
             }
 
             let Some((member, result)) = running.next().await else {
                 break;
             };
-            unsettled += usize::from(shared.is_open(member));
+            unsettled += usize::from(shared.read(|record| record.step(&member_key(member)).is_some()));
             match result {
                 Ok(()) => {}
                 Err(Stop::Fenced(fenced)) => return Err(fenced),
@@ -304,44 +182,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
             stops.insert(member, Fault::new(FaultKind::Permanent, reason).into());
         }
 
-        *record = shared.snapshot().0;
+        *record = shared.latest();
         Ok(stops)
-    }
-
-    async fn run_copy(
-        &self,
-        shared: &SharedRecord<'_, R, D::Handle>,
-        member: u64,
-        task: Task<'_>,
-    ) -> (u64, Result<(), Stop>) {
-        let key = member_key(member);
-        let mut own = shared.record_of(member);
-        let protocol = Protocol {
-            records: &MemberRecords { shared, member },
-            source: self.source,
-            destinations: self.destinations,
-            keep: self.keep,
-            has_error_folder: self.has_error_folder,
-            max_attempts: self.max_attempts,
-        };
-
-        let result = match task {
-            Task::Recover => protocol.recover(&mut own, &key).await,
-            Task::Send(content) => protocol.complete_next(&mut own, &key, 0, content).await,
-        };
-        if matches!(result, Err(Stop::Fenced(_))) {
-            return (member, result);
-        }
-
-        // The record has no room to keep an incomplete object for each member.
-        own.abandon(|_, step| matches!(step, Step::Reserved(_)));
-        if !own.garbage.is_empty()
-            && let Err(fenced) = protocol.save(&mut own).await
-        {
-            return (member, Err(fenced.into()));
-        }
-
-        shared.finish(member, own);
-        (member, result)
     }
 }

@@ -17,7 +17,7 @@
 //!   commit marks the record, whose file is from then on looked for again after each step.
 //! - A record that shows progress is dropped only when its version is neither under its own name nor set aside.
 //!
-//! The members of a group take these steps side by side, and share their commits.
+//! The members of a group take these steps side by side, and share their commits. So can the outputs for one destination.
 //!
 //! This crate has no runtime, clock or random numbers, so the deterministic simulation runs the same code as a node.
 
@@ -27,6 +27,8 @@
 )]
 
 mod group;
+mod lanes;
+mod parts;
 mod protocol;
 mod record;
 
@@ -36,6 +38,7 @@ use std::sync::Arc;
 use argosy_util::error::{Explain, Message};
 
 pub use self::group::{Lineup, Roster, member_key, member_of};
+pub use self::parts::destination_of;
 pub use self::protocol::{Outcome, Protocol};
 pub use self::record::{Hold, Outputs, Progress, Record, Stage, Step};
 
@@ -227,6 +230,11 @@ pub trait Destinations {
 
     /// Runs the steps, and describes the files that they yield for the destination `key`.
     async fn outputs(&self, key: &str, content: Content<'_>) -> Result<Outputs, Fault>;
+
+    /// Returns how many of those files can be in progress together. Above 1, only the last keeps its place in their order.
+    fn max_parallel(&self, _key: &str) -> u32 {
+        1
+    }
 
     /// Returns a handle that has never been used for output number `index`, or `None` if the output is to be skipped.
     ///

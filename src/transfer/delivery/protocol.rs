@@ -2,6 +2,7 @@
 
 use argosy_util::error::Message;
 
+use crate::parts::{destination_of, parts_of};
 use crate::{
     Completion, Content, Destinations, Fault, FaultKind, Fenced, Hold, InDoubt, Outputs, Probe, Progress, Record,
     Records, Roster, SetAside, Source, Stage, Step, member_of,
@@ -303,7 +304,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
     /// Delivers to every destination. Returns `false` if that is impossible because the version is gone.
     async fn send(&self, record: &mut Record<D::Handle>) -> Result<bool, Stop> {
         let keys = self.destinations.keys();
-        record.abandon(|key, _| !keys.iter().any(|configured| configured == key));
+        record.abandon(|entry, _| !keys.iter().any(|key| key == destination_of(entry)));
         let changed = match self.send_from(record, &keys, None).await {
             Err(Stop::Fault(fault)) if fault.kind == FaultKind::Changed => fault,
             other => return other.map(|()| true),
@@ -361,6 +362,9 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
 
     async fn send_to(&self, record: &mut Record<D::Handle>, key: &str, content: Content<'_>) -> Result<(), Stop> {
         self.recover(record, key).await?;
+        if parts_of(record, key).next().is_some() {
+            Box::pin(self.recover_parts(record, key)).await?;
+        }
         if record.destinations.get(key).is_some_and(Progress::is_complete) {
             return Ok(());
         }
@@ -368,10 +372,24 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Protocol<'_, R, S, D> {
         let outputs = self.destinations.outputs(key, content).await?;
         let done = record.destinations.get(key).map_or(0, |at| at.done);
         let count = outputs.count;
-        adopt_outputs(record, key, outputs, done > 0)?;
+        let has_parts = parts_of(record, key).any(|(_, at)| at.is_complete() || at.was_in_doubt);
+        adopt_outputs(record, key, outputs, done > 0 || has_parts)?;
 
-        for index in done..count {
-            self.complete_next(record, key, index, content).await?;
+        let width = if count > 2 {
+            self.destinations.max_parallel(key)
+        } else {
+            1
+        };
+        while let Some(at) = record.destinations.get(key).filter(|at| !at.is_complete()) {
+            let index = at.done;
+            let is_begun = at.step.is_some() || at.was_in_doubt;
+            let is_last = index + 1 == count;
+
+            if !is_begun && !is_last && (width > 1 || has_parts) {
+                Box::pin(self.send_parts(record, key, count - 1, width.max(1), content)).await?;
+            } else {
+                self.complete_next(record, key, index, content).await?;
+            }
         }
         Ok(())
     }

@@ -72,7 +72,7 @@ impl<H> Step<H> {
     }
 }
 
-/// The progress at one destination. Outputs are delivered one after the other, so its size does not depend on their number.
+/// The progress at one destination. Its size does not depend on the number of outputs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress<H> {
     /// The outputs.
@@ -118,7 +118,8 @@ pub struct Record<H> {
     /// Whether that error is an outage, which is not the fault of this file.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_met_outage: bool,
-    /// The progress by the key of the destination, while the stage is [`Stage::Sending`].
+    /// The progress by the key of the destination, while the stage is [`Stage::Sending`]. An output that is delivered beside
+    /// others has an entry of its own; see [`destination_of`](crate::destination_of).
     pub destinations: BTreeMap<String, Progress<H>>,
     /// The members of the destination that is a group. Only those with an unfinished copy are among `destinations`.
     #[serde(default, skip_serializing_if = "Roster::is_empty")]

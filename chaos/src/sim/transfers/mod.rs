@@ -134,7 +134,11 @@ impl Plan {
 
     /// Returns the number of outputs of a file. Some have several, like an archive that is unpacked.
     fn output_count(&self, file: u64) -> u32 {
-        if file.is_multiple_of(4) && !self.is_group { 2 } else { 1 }
+        match file % 8 {
+            0 if !self.is_group => 2,
+            4 if !self.is_group => 6,
+            _ => 1,
+        }
     }
 }
 

@@ -444,6 +444,11 @@ impl Destinations for PathWorker {
         })
     }
 
+    /// It changes between attempts, as by an edit of the transfer.
+    fn max_parallel(&self, _key: &str) -> u32 {
+        1 + u32::try_from(self.run.simulation.random(4)).unwrap_or(0)
+    }
+
     async fn reserve(&self, key: &str, index: u32, previous: Option<&Handle>) -> Result<Option<Handle>, Fault> {
         if let Some(previous) = previous.filter(|previous| self.created.lock().contains(previous)) {
             return Ok(Some(*previous));

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::alerts::{Alert, AlertFile, Cause};
 use crate::files::DueTime;
-use crate::options::{Count, DryRun, Paging, Revision};
+use crate::options::{DryRun, Paging, Revision};
 
 operations! {
     /// Get the state of all transfers.
@@ -38,21 +38,21 @@ operations! {
     /// Send files again that have failed or are in doubt.
     RetryFiles: POST "/api/v1/transfers/{name}/files/retry", Operator + Tenants {
         Path name: Name, Body selection: FileSelection,
-    } -> Count;
+    } -> ChangedFiles;
     /// Release files that a transfer holds because of `require_release`.
     ///
     /// The caller must not be their sender. `all` leaves out such files, and those that are held after the request.
     ReleaseFiles: POST "/api/v1/transfers/{name}/files/release", Operator + Tenants {
         Path name: Name, Body selection: FileSelection,
-    } -> Count;
+    } -> ChangedFiles;
     /// Give up files that have failed, are in doubt or are held.
     SkipFiles: POST "/api/v1/transfers/{name}/files/skip", Operator + Tenants {
         Path name: Name, Body selection: FileSelection,
-    } -> Count;
+    } -> ChangedFiles;
     /// Forget kept or skipped files, so that they are delivered again.
     ForgetFiles: POST "/api/v1/transfers/{name}/files/forget", Owner + Tenants {
         Path name: Name, Body selection: FileSelection,
-    } -> Count;
+    } -> ChangedFiles;
     /// Find the partner to which a `partner_key` would deliver a sample file. Nothing is stored.
     TestPartnerKey: POST "/api/v1/partner-key-tests", Operator + Tenants { Body sample: KeySample } -> KeyMatch;
 }
@@ -272,6 +272,43 @@ pub struct ReleaseRequest {
     pub person: Person,
 }
 
+/// The result of an action on the files of a transfer.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedFiles {
+    /// The number of files that have been changed.
+    pub count: u64,
+    /// The number of files with which the transfer continues after this response. `changing` in its status counts them down.
+    #[serde(default)]
+    pub remaining: u64,
+}
+
+impl ChangedFiles {
+    /// Adds the result of another request.
+    pub fn add(&mut self, other: Self) {
+        self.count += other.count;
+        self.remaining += other.remaining;
+    }
+
+    /// Returns a clause about the remaining files, which is empty if there are none.
+    pub fn describe_remaining(&self) -> String {
+        match self.remaining {
+            0 => String::new(),
+            remaining => format!("; {remaining} more follow, as the status of the transfer shows"),
+        }
+    }
+}
+
+impl TransferReply {
+    /// Returns the result of an action on files.
+    pub fn changed_files(&self) -> Option<ChangedFiles> {
+        match *self {
+            Self::Changed(count) => Some(ChangedFiles { count, remaining: 0 }),
+            Self::Changing(changed) => Some(changed),
+            _ => None,
+        }
+    }
+}
+
 /// The result of a [`TransferCommand`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -284,6 +321,8 @@ pub enum TransferReply {
     Files(FilePage),
     /// The number of files that were changed.
     Changed(u64),
+    /// The same, for an action that continues.
+    Changing(ChangedFiles),
     /// The destinations that will get the file.
     Resending(Vec<String>),
 }
@@ -309,6 +348,10 @@ pub enum TransferError {
     #[error("`{0}` has changed since it was listed, so nothing was released")]
     #[hint("examine the file that is held now")]
     Replaced(VirtualPath),
+    /// An action on many files has this number left, and another one was refused.
+    #[error("an earlier action has {0} files left, so nothing was changed")]
+    #[hint("repeat this when `argosy transfer status` no longer shows `Changing`")]
+    Busy(u64),
     /// The file cannot be sent again, for this reason.
     #[error(transparent)]
     CannotResend(Message),
@@ -514,6 +557,9 @@ pub struct TransferReport {
     /// The number of files that wait until an administrator releases them.
     #[serde(default)]
     pub held: u64,
+    /// The number of files that an administrator's action on many has yet to reach.
+    #[serde(default)]
+    pub changing: u64,
     /// The number of files that were completed since this node took the transfer over.
     pub completed: u64,
     /// The size of those files in bytes.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::files::{Delivery, GetFile, LocationRole, TrackedFile, TrackingState};
 use argosy_api::transfers::{
-    FileAction, FileFilter, FileSelection, FileState, ForgetFiles, ListTransferFiles, MAX_FILES, RecordedFile,
-    ReleaseFiles, RetryFiles, SkipFiles,
+    ChangedFiles, FileAction, FileFilter, FileSelection, FileState, ForgetFiles, ListTransferFiles, MAX_FILES,
+    RecordedFile, ReleaseFiles, RetryFiles, SkipFiles,
 };
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -185,7 +185,7 @@ impl Run for ChangeCommand {
             }
         };
 
-        let mut count = 0;
+        let mut total = ChangedFiles::default();
         let mut in_doubt = 0;
         for (name, selection) in selection.resolve(context, action).await? {
             if selection.all && action.applies_to(FileState::InDoubt) {
@@ -197,7 +197,7 @@ impl Run for ChangeCommand {
                 FileAction::Release => context.call(ReleaseFiles { name, selection }).await?,
                 FileAction::Forget => context.call(ForgetFiles { name, selection }).await?,
             };
-            count += changed.count;
+            total.add(*changed);
         }
 
         if in_doubt > 0 {
@@ -208,8 +208,9 @@ impl Run for ChangeCommand {
             ));
         }
 
-        let document = json!({ "count": count, "left_in_doubt": in_doubt });
-        context.print(&format!("{} {outcome}", plural(count, "file")), &document)
+        let document = json!({ "count": total.count, "remaining": total.remaining, "left_in_doubt": in_doubt });
+        let files = plural(total.count, "file");
+        context.print(&format!("{files} {outcome}{}", total.describe_remaining()), &document)
     }
 }
 

@@ -6,11 +6,11 @@ use argosy_api::transfers::{
 };
 use argosy_model::catalog::{Kind, ObjectKey, StoragePath};
 use argosy_model::path::VirtualPath;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::TransferRun;
 use super::batch::{archive_name, unmet_condition};
+use super::bulk::Bulk;
 use super::config::Config;
 use super::ledger::FileKey;
 use super::queue::Work;
@@ -104,11 +104,17 @@ impl TransferRun {
                 .resend(&config, &id, destination.as_deref(), actor)
                 .await
                 .map(TransferReply::Resending),
-            TransferCommand::Change { action, paths, actor } => self
-                .change(&config, action, paths, actor)
-                .await
-                .map(TransferReply::Changed),
-            TransferCommand::Release(request) => self.release(&config, &request).await.map(TransferReply::Changed),
+            TransferCommand::Change { action, paths, actor } => {
+                let mut bulk = Bulk::default();
+                for key in self.keys_for(&config, action, paths)? {
+                    bulk.add(key, |reply| Work::Change(action, actor.clone(), reply));
+                }
+                self.run_bulk(&config, bulk).await
+            }
+            TransferCommand::Release(request) => {
+                let bulk = self.plan_release(&config, &request).await?;
+                self.run_bulk(&config, bulk).await
+            }
         }
     }
 
@@ -234,33 +240,6 @@ impl TransferRun {
 
         files.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(FilePage { files, next })
-    }
-
-    async fn change(
-        &self,
-        config: &Config,
-        action: FileAction,
-        paths: Vec<VirtualPath>,
-        actor: Option<String>,
-    ) -> Result<u64, TransferError> {
-        let keys = self.keys_for(config, action, paths)?;
-        let mut count = 0;
-        for batch in keys.chunks(MAX_FILES) {
-            let mut replies = Vec::new();
-            for key in batch {
-                let (reply, receiver) = oneshot::channel();
-                self.queue.push(*key, Work::Change(action, actor.clone(), reply));
-                replies.push(receiver);
-            }
-            for reply in replies {
-                count += u64::from(reply.await.is_ok());
-            }
-        }
-        // Request a scan, which finds a file that was forgotten, or a newer version that waited for this one.
-        if config.spec.trigger.is_continuous() {
-            self.request_scan();
-        }
-        Ok(count)
     }
 
     pub(super) fn keys_for(

@@ -38,6 +38,9 @@ const PAGE_SIZE: usize = 500;
 /// The replicated state of a transfer's job, as JSON by key.
 #[async_trait]
 pub trait StateStore: Send + Sync {
+    /// Returns the feature level of the cluster, which says what every node can read.
+    fn feature_level(&self) -> u32;
+
     /// Reads up to `limit` keys that start with `prefix`, from the key `from` on. Only an empty result marks the end.
     async fn list(&self, prefix: &str, from: &str, limit: usize) -> Result<Vec<(String, Vec<u8>)>, StateError>;
 
@@ -310,6 +313,10 @@ impl Ledger {
     pub(super) fn new(store: Box<dyn StateStore>) -> (Self, mpsc::Receiver<Write>) {
         let (writes, queue) = mpsc::channel(4 * MAX_GROUP_CHANGES);
         (Self { store, writes }, queue)
+    }
+
+    pub(super) fn feature_level(&self) -> u32 {
+        self.store.feature_level()
     }
 
     /// Commits the changes in order until a commit fails. That one may yet take effect, so none may follow it.

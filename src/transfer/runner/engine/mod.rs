@@ -16,13 +16,14 @@
 //! | `release` | Who may release a held file. `attempt::release` holds it, and `attempt::repeats` finds a repeat. |
 //! | `growth` | What becomes of a file that its program has gone on writing |
 //! | `config` | The settings with which an attempt has started |
-//! | `control`, `tracking` | Administrators' requests; tracking IDs and resends |
+//! | `control`, `bulk`, `tracking` | Administrators' requests, also for many files; tracking IDs and resends |
 //! | `ledger`, `migration` | What is replicated, and its earlier forms |
 //! | `status` | What is only reported |
 //! | `trouble`, `stranded` | What alerts are made from; the files that no transfer takes |
 
 mod attempt;
 mod batch;
+mod bulk;
 mod config;
 mod control;
 mod growth;

@@ -1,12 +1,12 @@
 //! Decides which held files an administrator may release. `attempt::release` holds them.
 
-use argosy_api::transfers::{FileAction, FileState, HeldFile, MAX_FILES, ReleaseRequest, TransferError};
+use argosy_api::transfers::{FileAction, FileState, HeldFile, ReleaseRequest, TransferError};
 use argosy_events::tracking::NotIndexed;
 use argosy_model::catalog::StoragePath;
 use argosy_model::catalog::tables::change_requests::{ADMINISTRATOR_SENDER, Person};
-use tokio::sync::oneshot;
 
 use super::TransferRun;
+use super::bulk::Bulk;
 use super::config::Config;
 use super::control::failed;
 use super::ledger::{FileRow, Release};
@@ -64,11 +64,11 @@ impl TransferRun {
             .push_batch(keys.into_iter().map(|key| (key, Work::Resume)).collect());
     }
 
-    /// Releases the files of `request`, and returns their number. If a named file is refused, none is released.
-    pub(super) async fn release(&self, config: &Config, request: &ReleaseRequest) -> Result<u64, TransferError> {
+    /// Returns the releases for the files of `request`. Fails if a named file is refused.
+    pub(super) async fn plan_release(&self, config: &Config, request: &ReleaseRequest) -> Result<Bulk, TransferError> {
         let requested_at = self.node.clock.now();
 
-        let mut orders = Vec::new();
+        let mut bulk = Bulk::default();
         for key in self.keys_for(config, FileAction::Release, request.paths.clone())? {
             let Some(row) = self.ledger.file(key).await.map_err(failed)? else {
                 continue;
@@ -84,7 +84,11 @@ impl TransferRun {
             } else if config.spec.require_release && self.may_have_sent(config, &request.person, &row).await? {
                 TransferError::OwnFile(row.file.path.clone())
             } else {
-                orders.push((key, held.clone()));
+                let order = ReleaseOrder {
+                    held: held.clone(),
+                    actor: request.actor.clone(),
+                };
+                bulk.add(key, |reply| Work::Release(Box::new(order), reply));
                 continue;
             };
 
@@ -93,28 +97,7 @@ impl TransferRun {
             }
         }
 
-        let mut count = 0;
-        for batch in orders.chunks(MAX_FILES) {
-            let mut replies = Vec::new();
-            for (key, held) in batch {
-                let order = ReleaseOrder {
-                    held: held.clone(),
-                    actor: request.actor.clone(),
-                };
-                let (reply, receiver) = oneshot::channel();
-                self.queue.push(*key, Work::Release(Box::new(order), reply));
-                replies.push(receiver);
-            }
-            for reply in replies {
-                count += u64::from(reply.await.is_ok());
-            }
-        }
-
-        // Request a scan, which finds the files that have replaced held ones.
-        if config.spec.trigger.is_continuous() {
-            self.request_scan();
-        }
-        Ok(count)
+        Ok(bulk)
     }
 
     /// Returns whether `person` may be the sender of the file.

@@ -289,6 +289,10 @@ impl Job for TransferJob {
 
 #[async_trait::async_trait]
 impl StateStore for Lease {
+    fn feature_level(&self) -> u32 {
+        Lease::feature_level(self)
+    }
+
     async fn list(&self, prefix: &str, from: &str, limit: usize) -> Result<Vec<(String, Vec<u8>)>, StateError> {
         Ok(Lease::list(self, prefix, from, limit).await?)
     }

@@ -40,7 +40,7 @@ use crate::tenants::{RESERVED_DISK_BYTES, TenantLimits, tenant_of};
 /// The level of Deflate compression in ZIP archives.
 const ZIP_LEVEL: u32 = 6;
 /// Maximum number of files and folders in an archive that is extracted.
-const MAX_ZIP_ENTRIES: u32 = 1000;
+const MAX_ZIP_ENTRIES: u32 = 100_000;
 /// Maximum number of OpenPGP and ZIP steps that run at once on a node. Each uses one thread.
 const MAX_RUNNING_TRANSFORMATIONS: usize = 8;
 

@@ -17,7 +17,7 @@ use super::spool::{Spool, SpoolFile, SpoolWriter};
 use super::{StepError, StepOutput};
 
 /// Maximum number of files that one source file can become.
-const MAX_OUTPUTS: usize = 1000;
+const MAX_OUTPUTS: usize = super::MAX_ZIP_ENTRIES as usize;
 /// The start of the names of temporary files, which an archive must not be able to create.
 const RESERVED_PREFIX: &[u8] = b".argosy";
 
@@ -60,6 +60,8 @@ pub(super) struct Transformation {
     password: Option<Zeroizing<Vec<u8>>>,
     now: Timestamp,
     outputs: BTreeMap<VirtualPath, Arc<SpoolFile>>,
+    /// The size of all outputs.
+    bytes: u64,
     /// The keys that were used, for the event.
     detail: String,
 }
@@ -79,6 +81,7 @@ impl Transformation {
             password,
             now: Timestamp::now(),
             outputs: BTreeMap::new(),
+            bytes: 0,
             detail: String::new(),
         })
     }
@@ -206,10 +209,11 @@ impl Transformation {
 
     /// Returns what is left of a limit that applies to all outputs together.
     fn remaining(&self, max_size: u64) -> u64 {
-        max_size.saturating_sub(self.outputs.values().map(|file| file.size).sum())
+        max_size.saturating_sub(self.bytes)
     }
 
     fn add(&mut self, name: &[u8], file: Arc<SpoolFile>) -> Result<(), StepError> {
+        self.bytes += file.size;
         let name = VirtualPath::parse(name);
         let name =
             name.map_err(|error| StepError::Rejected(Message::new(format!("the new name is not valid: {error}"))))?;

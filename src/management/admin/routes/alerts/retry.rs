@@ -11,7 +11,7 @@ use argosy_api::diagnostics::StorageTestOptions;
 use argosy_api::files::{Delivery, MAX_RESENT_FILES, ResendSelection, TrackedFile, TrackingFilter, TrackingState};
 use argosy_api::transfers::{FileAction, FileState, MAX_FILES, TransferCommand, TransferReply};
 use argosy_api::{Problem, ProblemCode};
-use argosy_audit::tracking::FileSearch;
+use argosy_audit::tracking::{FileCursor, FileSearch};
 use argosy_events::Allowance;
 use argosy_events::party::spawn;
 use argosy_model::catalog::tables::alerts::Alert;
@@ -36,6 +36,8 @@ const DEADLINE: Duration = Duration::from_secs(90);
 const CONCURRENT_ALERTS: usize = 32;
 /// Number of the transfers of one alert that are contacted at the same time.
 const CONCURRENT_TRANSFERS: usize = 8;
+/// Maximum number of the files of one alert that are looked up in the audit index.
+const MAX_TRACKED_FILES: usize = 100_000;
 
 /// Minimum time between two tests of a server by operators.
 const OPERATOR_TEST_INTERVAL: Duration = Duration::from_secs(3600);
@@ -208,12 +210,17 @@ impl Retrier {
         let name = &alert.subject.name;
         let transfer = find(&self.reader.view.transfers, name)?;
         let others = self.other_partners(alert);
-        let recorded = self.failed_paths(name).await?;
-        let tracked = self.failed_files(alert, &others).await;
+
+        let mut recorded = BTreeSet::new();
+        let mut tracked = Vec::new();
+        if !others.is_empty() || transfer.spec.error_folder.is_some() {
+            recorded = self.failed_paths(name).await?;
+            tracked = self.failed_files(alert, &others).await;
+        }
 
         let mut count = 0;
         if others.is_empty() {
-            count += self.retry_paths(name, Vec::new()).await?;
+            count += self.retry_selection(name, Vec::new()).await?;
         } else {
             let mut own = BTreeSet::from_iter(alert.files.iter().map(|file| file.location.path.clone()));
             for file in &tracked {
@@ -221,9 +228,7 @@ impl Retrier {
             }
 
             let paths = Vec::from_iter(own.intersection(&recorded).cloned());
-            if !paths.is_empty() {
-                count += self.retry_paths(name, paths).await?;
-            }
+            count += self.retry_paths(name, &paths).await?;
         }
 
         // A transfer has no record of the files that it has moved to its error folder.
@@ -258,7 +263,7 @@ impl Retrier {
             return Err(refuse("none of its files has used up its attempts", &hint));
         }
 
-        self.retry_paths(name, paths).await?;
+        self.retry_paths(name, &paths).await?;
         Ok(())
     }
 
@@ -274,41 +279,66 @@ impl Retrier {
 
     /// Returns the paths of the files that `transfer` has a record of, and that have no attempts left.
     async fn failed_paths(&self, transfer: &Name) -> Result<BTreeSet<VirtualPath>, Problem> {
-        let command = TransferCommand::List {
-            state: Some(FileState::Failed),
-            after: None,
-            limit: MAX_FILES,
-        };
+        let mut paths = BTreeSet::new();
+        let mut after = None;
+        loop {
+            let command = TransferCommand::List {
+                state: Some(FileState::Failed),
+                after,
+                limit: MAX_FILES,
+            };
+            let TransferReply::Files(page) = execute(&self.call, transfer, command).await? else {
+                return Ok(paths);
+            };
 
-        match execute(&self.call, transfer, command).await? {
-            TransferReply::Files(page) => Ok(page.files.into_iter().map(|file| file.path).collect()),
-            _ => Ok(BTreeSet::new()),
+            paths.extend(page.files.into_iter().map(|file| file.path));
+            after = page.next;
+            if after.is_none() {
+                return Ok(paths);
+            }
         }
     }
 
-    /// Returns the latest tracked files of `alert`, but none that belongs to the alert of one of `others`.
+    /// Returns the tracked files of `alert`, but none that belongs to the alert of one of `others`.
     async fn failed_files(&self, alert: &Alert, others: &[Option<Name>]) -> Vec<TrackedFile> {
-        let search = FileSearch {
-            filter: TrackingFilter {
-                transfer: Some(alert.subject.name.to_string()),
-                partner: alert.partner.as_ref().map(Name::to_string),
-                state: vec![TrackingState::Failed],
-                ..TrackingFilter::default()
-            },
-            limit: MAX_FILES,
-            ..FileSearch::default()
-        };
+        let mut files = Vec::new();
+        let mut after = None;
+        loop {
+            let search = FileSearch {
+                filter: TrackingFilter {
+                    transfer: Some(alert.subject.name.to_string()),
+                    partner: alert.partner.as_ref().map(Name::to_string),
+                    state: vec![TrackingState::Failed],
+                    ..TrackingFilter::default()
+                },
+                after,
+                limit: MAX_FILES,
+                ..FileSearch::default()
+            };
 
-        let viewer = file::viewer(&self.call);
-        let found = self.call.try_index(|index| index.files(viewer, search).boxed()).await;
+            let viewer = file::viewer(&self.call);
+            let found = self.call.try_index(|index| index.files(viewer, search).boxed()).await;
+            let page = found.unwrap_or_default();
 
-        let mut files = found.unwrap_or_default().files;
-        files.retain(|file| is_of_alert(file, alert, others));
-        files
+            files.extend(page.files.into_iter().filter(|file| is_of_alert(file, alert, others)));
+            after = page.next.as_deref().and_then(FileCursor::parse);
+            if after.is_none() || files.len() >= MAX_TRACKED_FILES {
+                return files;
+            }
+        }
+    }
+
+    /// Retries the files at `paths`, and returns their number.
+    async fn retry_paths(&self, transfer: &Name, paths: &[VirtualPath]) -> Result<u64, Problem> {
+        let mut count = 0;
+        for chunk in paths.chunks(MAX_FILES) {
+            count += self.retry_selection(transfer, chunk.to_vec()).await?;
+        }
+        Ok(count)
     }
 
     /// Retries the files at `paths`, or all failed ones if there are none, and returns their number.
-    async fn retry_paths(&self, transfer: &Name, paths: Vec<VirtualPath>) -> Result<u64, Problem> {
+    async fn retry_selection(&self, transfer: &Name, paths: Vec<VirtualPath>) -> Result<u64, Problem> {
         let action = FileAction::Retry;
         let command = TransferCommand::Change {
             action,
@@ -316,10 +346,9 @@ impl Retrier {
             actor: None,
         };
 
-        match execute_and_record(&self.call, transfer, action.as_str(), command).await? {
-            TransferReply::Changed(count) => Ok(count),
-            _ => Ok(0),
-        }
+        let reply = execute_and_record(&self.call, transfer, action.as_str(), command).await?;
+        let changed = reply.changed_files().unwrap_or_default();
+        Ok(changed.count + changed.remaining)
     }
 
     /// Sends the files `ids` again, and returns their number. Fails with the first error once all have been tried.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use argosy_api::options::Count;
 use argosy_api::transfers::{
-    FileAction, FilePage, FileSelection, ForgetFiles, GetTransferStatus, ListTransferFiles, ListTransferStatus,
-    MAX_FILES, PauseEnd, ReleaseFiles, ReleaseRequest, RetryFiles, Run, RunTransfer, SkipFiles, TransferCommand,
-    TransferError, TransferHistory, TransferReply, TransferReport, TransferState, TransferStatus, TransferStatuses,
+    ChangedFiles, FileAction, FilePage, FileSelection, ForgetFiles, GetTransferStatus, ListTransferFiles,
+    ListTransferStatus, MAX_FILES, PauseEnd, ReleaseFiles, ReleaseRequest, RetryFiles, Run, RunTransfer, SkipFiles,
+    TransferCommand, TransferError, TransferHistory, TransferReply, TransferReport, TransferState, TransferStatus,
+    TransferStatuses,
 };
 use argosy_api::{Problem, ProblemCode};
 use argosy_audit::tracking::{Scope, Topic};
@@ -252,7 +252,9 @@ pub(crate) async fn execute(api: &AdminApi, name: &Name, command: TransferComman
     result.map_err(|error| {
         let kind = match error {
             TransferError::NotRunning => ProblemCode::Unavailable,
-            TransferError::CannotResend(_) | TransferError::Replaced(_) => ProblemCode::PreconditionFailed,
+            TransferError::CannotResend(_) | TransferError::Replaced(_) | TransferError::Busy(_) => {
+                ProblemCode::PreconditionFailed
+            }
             TransferError::OwnFile(_) => ProblemCode::Forbidden,
             TransferError::UnknownFile(..) => ProblemCode::NotFound,
             TransferError::TimedOut if is_change => ProblemCode::OutcomeUnknown,
@@ -281,6 +283,7 @@ pub(crate) async fn execute_and_record(
 
     let id = call.node.view().transfers.get(name).map(|transfer| transfer.id);
     let result = execute(call, name, command).await;
+    let changed = result.as_ref().ok().and_then(TransferReply::changed_files);
 
     for path in paths {
         call.node.journal.record_for(
@@ -290,10 +293,7 @@ pub(crate) async fn execute_and_record(
                 transfer: name.clone(),
                 action,
                 path,
-                count: match result {
-                    Ok(TransferReply::Changed(count)) => Some(count),
-                    _ => None,
-                },
+                count: changed.map(|changed| changed.count + changed.remaining),
             },
         );
     }
@@ -357,7 +357,7 @@ async fn list(call: Call, ListTransferFiles { name, filter, page }: ListTransfer
     }
 }
 
-async fn change(call: Call, name: Name, selection: FileSelection, action: FileAction) -> Result<Count, Problem> {
+async fn change(call: Call, name: Name, selection: FileSelection, action: FileAction) -> Result<ChangedFiles, Problem> {
     call.confirm_role().await?;
     let FileSelection {
         mut paths,
@@ -386,8 +386,6 @@ async fn change(call: Call, name: Name, selection: FileSelection, action: FileAc
         let actor = Some(call.caller.to_string());
         TransferCommand::Change { action, paths, actor }
     };
-    match execute_and_record(&call, &name, action.as_str(), command).await? {
-        TransferReply::Changed(count) => Ok(Count { count }),
-        _ => Err(wrong_reply()),
-    }
+    let reply = execute_and_record(&call, &name, action.as_str(), command).await?;
+    reply.changed_files().ok_or_else(wrong_reply)
 }

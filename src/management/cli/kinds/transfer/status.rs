@@ -185,6 +185,9 @@ fn render(status: &TransferStatus, failed: &[RecordedFile]) -> String {
     if report.held > 0 {
         lines.push(("Held", report.held.to_string()));
     }
+    if report.changing > 0 {
+        lines.push(("Changing", report.changing.to_string()));
+    }
     let last_run = |run: &RunSummary| format!("{}: {}", format_time(run.finished_at), format_run(run));
     lines.extend(report.last_run.as_ref().map(|run| ("Last run", last_run(run))));
     lines.extend(report.next_run.map(|next| ("Next run", format_time(next))));

@@ -244,5 +244,6 @@ async fn change_files(ctx: &Context, name: Name, action: &str) -> Result<String>
         "forget" => ("Forgot", ctx.call(ForgetFiles { name, selection }).await?),
         _ => return Err(Error::not_found()),
     };
-    Ok(format!("{outcome} {}", plural(changed.count, "file")))
+    let files = plural(changed.count, "file");
+    Ok(format!("{outcome} {files}{}", changed.describe_remaining()))
 }

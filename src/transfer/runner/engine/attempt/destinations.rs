@@ -1,12 +1,12 @@
 //! The destinations of an attempt as the delivery protocol sees them: which files each gets, and under which names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use argosy_delivery::{
-    Completion, Content, Destinations, Fault, FaultKind, InDoubt, Lineup, Outputs, Probe, Roster, Source, Step,
-    member_of,
+    Completion, Content, Destinations, Fault, FaultKind, InDoubt, Lineup, Outputs, Probe, Roster, Source, member_of,
 };
 use argosy_events::{Event, TransferredFile};
 use argosy_model::access::Departure;
@@ -21,7 +21,7 @@ use argosy_vfs::QuotaHold;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 
 use super::recipient::unroutable;
 use super::{Attempt, step_fault};
@@ -35,6 +35,16 @@ use crate::steps::{StepError, StepOutputs};
 
 /// The bytes of a record that the paths of its handles may take. A record that is too large would stop the transfer.
 const MAX_HANDLE_PATH_BYTES: usize = 20 * 1024;
+/// The bytes of a record that outputs may take which are in progress together, and those that each takes besides its path.
+pub(super) const MAX_OPEN_BYTES: usize = 20 * 1024;
+pub(super) const OPEN_OUTPUT_BYTES: usize = 350;
+
+/// Tells apart the outputs that are in progress together: the key of the destination, and the path there.
+type OutputKey = (String, VirtualPath);
+
+fn output_key(key: &str, handle: &Handle) -> OutputKey {
+    (key.to_owned(), handle.path.clone())
+}
 
 /// A file to deliver.
 #[derive(Clone)]
@@ -44,25 +54,27 @@ pub(super) struct OutputFile {
     pub content: copy::Content,
 }
 
-/// What an attempt holds for its outputs. It serves one destination after the other, and the members of a group together.
+/// What an attempt holds for its outputs. It serves one destination after the other, but several outputs together.
 #[derive(Default)]
 pub(super) struct OutputFiles {
     /// The result of the transfer's steps.
     common: OnceCell<Result<StepOutputs, Fault>>,
     /// The files for the current destination.
     current: Mutex<Vec<OutputFile>>,
-    /// The room for the current output, by the key of the destination.
-    quotas: Mutex<BTreeMap<String, QuotaHold>>,
-    /// Why the outcome of the latest write or publication is not known, by the key of the destination.
-    last_faults: Mutex<BTreeMap<String, String>>,
+    /// The room for the outputs that are written and not published.
+    quotas: Mutex<BTreeMap<OutputKey, QuotaHold>>,
+    /// Why the outcome of the latest write or publication of an output is not known.
+    last_faults: Mutex<BTreeMap<OutputKey, String>>,
+    /// Limits the outputs for one destination that are written together to `parallel`.
+    writers: OnceLock<Semaphore>,
 }
 
 impl OutputFiles {
-    fn note_result<T>(&self, key: &str, result: &Result<T, Fault>) {
+    fn note_result<T>(&self, key: OutputKey, result: &Result<T, Fault>) {
         let mut faults = self.last_faults.lock();
         match result {
-            Ok(_) => faults.remove(key),
-            Err(fault) => faults.insert(key.to_owned(), fault.to_string()),
+            Ok(_) => faults.remove(&key),
+            Err(fault) => faults.insert(key, fault.to_string()),
         };
     }
 
@@ -261,13 +273,25 @@ impl Attempt<'_> {
         self.batch().is_some_and(|batch| !batch.is_archive)
     }
 
-    /// Returns the outputs for `route` in order, of which the steps yield `files`.
-    fn layout(&self, route: &Route, files: usize) -> impl Iterator<Item = Output> {
-        let file_marker = || route.has_file_markers().then_some(Output::FileMarker);
-        let batch_marker = (self.is_batch() && route.has_batch_marker()).then_some(Output::BatchMarker);
-        (0..files)
-            .flat_map(move |number| std::iter::once(Output::File(number)).chain(file_marker()))
-            .chain(batch_marker)
+    /// Returns the number of outputs for `route`, of which the steps yield `files`. A marker follows each file, or all.
+    fn output_count(&self, route: &Route, files: usize) -> usize {
+        let file_markers = if route.has_file_markers() { files } else { 0 };
+        files + file_markers + usize::from(self.is_batch() && route.has_batch_marker())
+    }
+
+    fn writers(&self) -> &Semaphore {
+        let parallel = self.config.spec.parallel as usize;
+        self.outputs.writers.get_or_init(|| Semaphore::new(parallel))
+    }
+
+    /// Returns whether nothing depends on the order of the outputs for `route`, and a crash leaves none of them in doubt.
+    fn takes_any_order(&self, route: &Route) -> bool {
+        let is_own_storage = route.spec.as2_partner.is_none()
+            && route.spec.mail.is_none()
+            && self
+                .destination(&route.key, false)
+                .is_ok_and(|to| !to.endpoint.is_remote());
+        is_own_storage && route.marker.is_none() && !self.config.spec.source.strict_order
     }
 
     fn output(&self, route: &Route, index: u32) -> Result<Output, Fault> {
@@ -275,10 +299,19 @@ impl Attempt<'_> {
             return Ok(Output::File(0));
         }
 
+        let index = index as usize;
+        let per_file = 1 + usize::from(route.has_file_markers());
         let files = self.outputs.current.lock().len();
-        self.layout(route, files)
-            .nth(index as usize)
-            .ok_or_else(|| failed("the output does not exist"))
+
+        if index >= self.output_count(route, files) {
+            Err(failed("the output does not exist"))
+        } else if index == files * per_file {
+            Ok(Output::BatchMarker)
+        } else if index.is_multiple_of(per_file) {
+            Ok(Output::File(index / per_file))
+        } else {
+            Ok(Output::FileMarker)
+        }
     }
 
     /// Returns the name and the content of a file that [`outputs`](Destinations::outputs) has found.
@@ -601,7 +634,7 @@ impl Attempt<'_> {
         };
         self.slot.progress.size.store(content.size(), Ordering::Relaxed);
         copied.store(0, Ordering::Relaxed);
-        self.outputs.quotas.lock().remove(&route.key);
+        self.outputs.quotas.lock().remove(&output_key(&route.key, handle));
 
         if let Some(partner) = &route.spec.as2_partner {
             return self.send_message(route, partner, handle, &content).boxed().await;
@@ -630,7 +663,10 @@ impl Attempt<'_> {
 
         self.slot.progress.copied.store(written.size, Ordering::Relaxed);
         if !handle.is_direct() {
-            self.outputs.quotas.lock().insert(route.key.clone(), quota);
+            self.outputs
+                .quotas
+                .lock()
+                .insert(output_key(&route.key, &written), quota);
         }
         Ok(written)
     }
@@ -697,7 +733,7 @@ impl Destinations for Attempt<'_> {
         let count = match &route.spec.partner_group {
             Some(_) if files.len() > 1 => return Err(unroutable(RoutingError::SeveralFiles)),
             Some(_) => files.len() as u32,
-            None => self.layout(route, files.len()).count() as u32,
+            None => self.output_count(route, files.len()) as u32,
         };
         let digest = short_hash(&names.join(&0));
         if route.name.as_ref().is_some_and(NameTemplate::uses_sequence) && self.record.sequence(key).is_none() {
@@ -706,6 +742,30 @@ impl Destinations for Attempt<'_> {
         }
         *self.outputs.current.lock() = files;
         Ok(Outputs { count, digest })
+    }
+
+    fn max_parallel(&self, key: &str) -> u32 {
+        let Ok(route) = self.route(key) else { return 1 };
+        // A group takes the same room in the record, and members of 0.1.0 cannot read such a record.
+        if !self.takes_any_order(route) || self.group_route().is_some() || self.run.ledger.feature_level() < 2 {
+            return 1;
+        }
+
+        let files = self.outputs.current.lock().clone();
+        let mut targets = BTreeSet::new();
+        for (number, file) in files.iter().enumerate() {
+            // Where two files get one name, their order decides what becomes of them.
+            if !self
+                .file_target(route, number, &file.name)
+                .is_ok_and(|target| targets.insert(target.fold_case()))
+            {
+                return 1;
+            }
+        }
+
+        // After a crash, an output has a second handle until the first is discarded.
+        let bytes = 2 * (OPEN_OUTPUT_BYTES + targets.iter().map(json_length).max().unwrap_or(0));
+        (MAX_OPEN_BYTES / self.config.routes.len() / bytes).max(1) as u32
     }
 
     async fn reserve(&self, key: &str, index: u32, previous: Option<&Handle>) -> Result<Option<Handle>, Fault> {
@@ -740,6 +800,10 @@ impl Destinations for Attempt<'_> {
         let route = self.route(key)?;
         let dependency = self.dependency(key);
         self.slot.take().await?;
+        let _writer = match member_of(key) {
+            Some(_) => None,
+            None => self.writers().acquire().await.ok(),
+        };
         self.check_origin().boxed().await?;
         self.check_target(route, &handle.path)?;
 
@@ -751,7 +815,7 @@ impl Destinations for Attempt<'_> {
             self.yield_slot();
         }
 
-        self.outputs.note_result(key, &written);
+        self.outputs.note_result(output_key(key, handle), &written);
         let may_arrive = |fault: &Fault| matches!(fault.kind, FaultKind::Unknown | FaultKind::Vanished);
         if written.as_ref().err().is_none_or(may_arrive) {
             self.remember_delivery(self.configured_route(route));
@@ -773,8 +837,8 @@ impl Destinations for Attempt<'_> {
         }
 
         let published = self.destination_of(key, handle)?.publish(handle).boxed().await;
-        self.outputs.quotas.lock().remove(key);
-        self.outputs.note_result(key, &published);
+        self.outputs.quotas.lock().remove(&output_key(key, handle));
+        self.outputs.note_result(output_key(key, handle), &published);
         self.watch(dependency, &handle.storage, published)
     }
 
@@ -799,8 +863,7 @@ impl Destinations for Attempt<'_> {
         };
         let probe = self.watch(dependency, &handle.storage, probed)?;
 
-        let step = self.record.progress(key).and_then(|progress| progress.step);
-        if probe == Probe::Unknown && !matches!(step, Some(Step::InDoubt(_))) {
+        if probe == Probe::Unknown && !self.record.is_in_doubt(handle) {
             let action = match self.in_doubt(key) {
                 InDoubt::Hold => InDoubtRule::Hold,
                 InDoubt::Resend => InDoubtRule::Resend,
@@ -814,12 +877,12 @@ impl Destinations for Attempt<'_> {
             };
 
             let file = self.describe_output(key, handle);
-            let reason = doubt
-                .flatten()
-                .unwrap_or_else(|| match self.outputs.last_faults.lock().remove(key) {
+            let reason = doubt.flatten().unwrap_or_else(|| {
+                match self.outputs.last_faults.lock().remove(&output_key(key, handle)) {
                     Some(fault) if handle.is_direct() || handle.sha256.is_some() => format!("{reason}: {fault}"),
                     _ => reason.to_string(),
-                });
+                }
+            });
             (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
         }
 

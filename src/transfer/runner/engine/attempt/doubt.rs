@@ -50,7 +50,9 @@ impl Attempt<'_> {
 
     /// Records that the destinations to which the file could not be sent again are still in doubt.
     fn record_lasting_doubt(&self, record: &Record<Handle>) {
-        for (key, _) in record.destinations.iter().filter(|(_, at)| at.was_in_doubt) {
+        let entries = record.destinations.iter().filter(|(_, at)| at.was_in_doubt);
+        let keys = entries.map(|(entry, _)| argosy_delivery::destination_of(entry));
+        for key in std::collections::BTreeSet::from_iter(keys) {
             let Some(route) = self.route(key).ok().or(self.group_route()) else {
                 continue;
             };

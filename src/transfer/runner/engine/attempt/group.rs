@@ -17,14 +17,12 @@ use argosy_vfs::Endpoint;
 use parking_lot::Mutex;
 
 use super::Attempt;
+use super::destinations::{MAX_OPEN_BYTES, OPEN_OUTPUT_BYTES};
 use super::recipient::{Recipient, unroutable};
 use crate::endpoint::Handle;
 use crate::engine::config::Route;
 use crate::engine::ledger::{Resend, json_length};
 
-/// The bytes of a record that the unfinished copies may take, and those that each takes besides its path.
-const MAX_OPEN_BYTES: usize = 20 * 1024;
-const COPY_BYTES: usize = 350;
 /// Maximum number of characters of the reason that an event gives for each partner.
 const MAX_REASON_CHARS: usize = 300;
 
@@ -300,7 +298,7 @@ impl Attempt<'_> {
         let name = self.share_output(is_scanned).await?;
 
         let target = self.file_target(&deepest.route, 0, &name);
-        let copy_bytes = COPY_BYTES + target.map_or(0, |target| json_length(&target));
+        let copy_bytes = OPEN_OUTPUT_BYTES + target.map_or(0, |target| json_length(&target));
         Ok(Lineup {
             members: ready,
             max_open: (MAX_OPEN_BYTES / copy_bytes).max(1),

@@ -1,6 +1,6 @@
 //! One attempt at one source path. It gives the delivery protocol its record, its source and its destinations.
 //!
-//! The protocol calls them through shared references, one at a time except for the members of a group. Each part keeps what
+//! The protocol calls them through shared references, one at a time except for outputs that go side by side. Each part keeps what
 //! it changes to itself.
 
 mod as2;

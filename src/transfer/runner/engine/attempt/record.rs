@@ -1,6 +1,6 @@
 //! The record of a file during an attempt: what was last committed, and the details that the next commit adds.
 
-use argosy_delivery::{Fenced, Progress, Record, Records, Roster, Stage};
+use argosy_delivery::{Fenced, Progress, Record, Records, Roster, Stage, Step};
 use argosy_model::catalog::StoragePath;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -45,6 +45,13 @@ impl FileRecord {
     /// Returns the committed progress at the destination `key`.
     pub(super) fn progress(&self, key: &str) -> Option<Progress<Handle>> {
         self.committed.lock().as_ref()?.destinations.get(key).cloned()
+    }
+
+    /// Returns whether the output `handle` has been committed as in doubt.
+    pub(super) fn is_in_doubt(&self, handle: &Handle) -> bool {
+        let committed = self.committed.lock();
+        let mut entries = committed.iter().flat_map(|record| record.destinations.values());
+        entries.any(|at| matches!(&at.step, Some(Step::InDoubt(doubtful)) if doubtful == handle))
     }
 
     /// Returns when the file or its marker arrived, whichever was later.

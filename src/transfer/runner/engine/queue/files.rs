@@ -100,6 +100,8 @@ pub(super) struct Files {
     /// The one file that finds out whether an outage has ended.
     trial: Option<FileKey>,
     changes: VecDeque<(FileKey, Work)>,
+    /// An action on many files, which follows the other changes.
+    pub bulk: VecDeque<(FileKey, Work)>,
     /// Arrivals and sweeps, which go before the files of a scan.
     urgent: VecDeque<(FileKey, Work)>,
     scanned: VecDeque<SourceFile>,
@@ -421,7 +423,7 @@ impl Files {
             return None;
         }
 
-        if let Some(change) = self.changes.pop_front() {
+        if let Some(change) = self.changes.pop_front().or_else(|| self.bulk.pop_front()) {
             return Some(change);
         }
 

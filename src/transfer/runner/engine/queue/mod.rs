@@ -191,6 +191,18 @@ impl Queue {
         self.has_work.notify_one();
     }
 
+    /// Queues an action on many files. Fails with the number of files that an earlier one has left.
+    pub(super) fn push_bulk(&self, work: Vec<(FileKey, Work)>) -> Result<(), u64> {
+        let bulk = &mut self.files.lock().bulk;
+        if !bulk.is_empty() {
+            return Err(bulk.len() as u64);
+        }
+
+        *bulk = work.into();
+        self.has_work.notify_one();
+        Ok(())
+    }
+
     pub(super) fn begin_scan(&self) {
         self.files.lock().begin_scan();
     }
@@ -495,6 +507,7 @@ impl Queue {
             failed: files.failed,
             in_doubt: files.in_doubt,
             held: files.unreleased,
+            changing: files.bulk.len() as u64,
             active: active.collect(),
             ..TransferReport::default()
         }

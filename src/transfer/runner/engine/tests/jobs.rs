@@ -97,6 +97,49 @@ async fn archive_of_a_batch_is_delivered_once() {
 }
 
 #[tokio::test]
+async fn entries_of_an_archive_are_delivered_once_side_by_side() {
+    let names = ["a", "b", "c", "d", "e"];
+    let destinations = json!([out(json!({"steps": [{"type": "unzip"}]}))]);
+    let fields = json!({"destinations": destinations, "batch": {"min_files": 5, "zip": "all.zip"}});
+    with_every_failover(fields, &names, |_, [out, _]| {
+        assert_eq!(out, names.map(|name| format!("{name}=1")));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn entries_of_an_archive_share_their_commits() {
+    const ENTRIES: usize = 1200;
+    let names = Vec::from_iter((0..ENTRIES).map(|number| number.to_string()));
+    let entries = names.iter().map(|name| {
+        let entry = argosy_steps::archive::NewEntry {
+            name: name.as_bytes(),
+            size: 1,
+            modified: jiff::Timestamp::now(),
+            level: 0,
+        };
+        Ok((entry, &b"1"[..]))
+    });
+
+    let mut fixture = Fixture::new(json!({"steps": [{"type": "unzip"}]}));
+    fixture.write("files/in/all.zip", "");
+    let mut archive = fs::File::create(fixture.path("files/in/all.zip")).unwrap();
+    argosy_steps::archive::write_archive(entries, &mut archive, None).unwrap();
+    drop(archive);
+
+    let commits = Arc::new(Mutex::new(0));
+    let counter = commits.clone();
+    let (_run, _work) = fixture.start_with(Box::new(move |_| {
+        *counter.lock() += 1;
+        Commit::Succeeds
+    }));
+
+    eventually("the delivery", || fixture.count("transfer-completed") == 1).await;
+    assert_eq!(fixture.read("files/out").len(), ENTRIES);
+    assert!(*commits.lock() < ENTRIES, "each entry has two changes");
+}
+
+#[tokio::test]
 async fn batch_waits_visibly_for_its_files_and_its_marker_for_a_failed_one() {
     let mut fixture =
         Fixture::new(json!({"destinations": [out(json!({"marker": "READY"}))], "batch": {"names": ["a", "b"]}}));

@@ -1,5 +1,6 @@
 //! Tests of the engine against POSIX folders. The replicated state is a map whose commits a test can intercept.
 
+mod bulk;
 mod disabled_partners;
 mod groups;
 mod idle;
@@ -56,6 +57,10 @@ struct MapStore(Rows, Mutex<Intercept>, Arc<Mutex<Arc<View>>>, Clock);
 
 #[async_trait]
 impl StateStore for MapStore {
+    fn feature_level(&self) -> u32 {
+        argosy_model::catalog::feature_level::NEWEST
+    }
+
     async fn list(&self, prefix: &str, from: &str, limit: usize) -> Result<Vec<(String, Vec<u8>)>, StateError> {
         let rows = self.0.lock();
         let rows = rows
