@@ -115,6 +115,7 @@
       ansible.builtin.template:
         src: keepalived.conf.j2
         dest: /etc/keepalived/keepalived.conf
+        backup: true
         mode: "0644"
 
     - name: Run keepalived

@@ -9,6 +9,7 @@
   ansible.builtin.template:
     src: haproxy.cfg.j2
     dest: /etc/haproxy/haproxy.cfg
+    backup: true
     mode: "0644"
     validate: /usr/sbin/haproxy -c -f %s
 
@@ -29,6 +30,7 @@
       ansible.builtin.template:
         src: keepalived.conf.j2
         dest: /etc/keepalived/keepalived.conf
+        backup: true
         mode: "0644"
 
     - name: Run keepalived

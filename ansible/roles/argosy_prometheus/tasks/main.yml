@@ -56,6 +56,7 @@
   ansible.builtin.template:
     src: prometheus.yml.j2
     dest: /etc/prometheus/prometheus.yml
+    backup: true
     mode: "0644"
     validate: promtool check config %s
 
