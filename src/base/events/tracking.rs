@@ -6,7 +6,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::health::Explanation;
 use argosy_model::ids::Name;
 use argosy_util::crypto::{random, sha256};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -156,7 +156,7 @@ pub struct Placement {
 pub struct NotIndexed;
 
 /// Knows which file is where. A lookup that fails finds nothing, because no file operation may depend on tracking.
-#[async_trait]
+#[dyn_async]
 pub trait Tracker: Send + Sync {
     /// Learns from an event that this node records. Does not block.
     fn observe(&self, event: &Event);

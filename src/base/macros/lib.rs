@@ -1,4 +1,6 @@
-//! The attribute [`macro@explained`], which `argosy_util::error` exports.
+//! The attributes [`macro@explained`] and [`macro@dyn_async`], which `argosy_util` exports.
+
+mod dyn_async;
 
 use proc_macro2::{Group, Span, TokenStream, TokenTree};
 use quote::{format_ident, quote};
@@ -20,6 +22,16 @@ use syn::{Attribute, Data, DeriveInput, Error, Ident, LitStr, Result, Variant};
 #[proc_macro_attribute]
 pub fn explained(_arguments: proc_macro::TokenStream, item: proc_macro::TokenStream) -> proc_macro::TokenStream {
     let expanded = syn::parse(item).and_then(expand);
+    expanded.unwrap_or_else(Error::into_compile_error).into()
+}
+
+/// Makes each `async fn` of a trait or its implementation return a boxed future that is `Send`, so that the trait can be `dyn`.
+///
+/// All borrowed parameters get one lifetime. The crate `async-trait` relates several with `where` clauses, under which rustc
+/// caches no proof that a type is `Send`. With types as large as ours, that made `argosy-vfs` take minutes to compile.
+#[proc_macro_attribute]
+pub fn dyn_async(_arguments: proc_macro::TokenStream, item: proc_macro::TokenStream) -> proc_macro::TokenStream {
+    let expanded = syn::parse(item).and_then(dyn_async::expand);
     expanded.unwrap_or_else(Error::into_compile_error).into()
 }
 

@@ -1,5 +1,6 @@
 //! Runs work in other tasks and threads without leaving the current `tracing` span.
 
+pub use argosy_macros::dyn_async;
 use std::io;
 
 use tokio::runtime::{Handle, RuntimeFlavor};

@@ -18,7 +18,7 @@ use argosy_storage::StorageError;
 use argosy_storage::encrypted::{Key, KeyId, KeySource};
 use argosy_storage::object::Unseal;
 use argosy_util::crypto::random;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -389,7 +389,7 @@ impl Keyring {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl KeySource for Keyring {
     async fn check(&self, storage: &Name) -> Result<(), StorageError> {
         self.newest_available(storage).await.map(drop)

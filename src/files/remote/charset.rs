@@ -2,7 +2,7 @@
 
 use argosy_model::clock::UnixMillis;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use encoding_rs::Encoding;
 
 use crate::client::{Client, Listing, Reader, RemoteAttributes, RemoteEntry, RemoteError, WriteMode, Writer};
@@ -41,7 +41,7 @@ impl CharsetClient {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for CharsetClient {
     fn is_usable(&self) -> bool {
         self.inner.is_usable()
@@ -95,7 +95,7 @@ struct CharsetListing {
     charset: &'static Encoding,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Listing for CharsetListing {
     async fn next(&mut self) -> Result<Vec<RemoteEntry>, RemoteError> {
         let mut entries = self.inner.next().await?;

@@ -11,8 +11,8 @@ use argosy_net::dial::DialStep;
 use argosy_storage::{FileType, Restriction, StorageError};
 use argosy_util::connection;
 use argosy_util::error::{Explain, Message, explained};
+use argosy_util::task::dyn_async;
 use argosy_util::text::excerpt;
-use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::pool::Pool;
@@ -271,7 +271,7 @@ pub enum Step {
 pub type Observer = std::sync::Arc<dyn Fn(Step) + Send + Sync>;
 
 /// Opens connections to one server.
-#[async_trait]
+#[dyn_async]
 pub trait Connector: Send + Sync {
     /// Connects, verifies the server and logs in. Every wait is bounded.
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError>;
@@ -297,7 +297,7 @@ pub trait Connector: Send + Sync {
 ///
 /// The caller runs one operation at a time. A [`Listing`], [`Reader`] or [`Writer`] is an operation until it has ended
 /// or is dropped. Any of them, and any future, may be dropped at any time. Every wait for the server is bounded.
-#[async_trait]
+#[dyn_async]
 pub trait Client: Send + Sync {
     /// Returns whether another operation can start. This is false if the connection is closed, or if a failed or
     /// dropped operation has left it in an unknown state.
@@ -346,21 +346,21 @@ pub trait Client: Send + Sync {
 }
 
 /// A listing in progress. Its memory use is independent of the number of entries.
-#[async_trait]
+#[dyn_async]
 pub trait Listing: Send {
     /// Returns at least one more entry, or none once the server has confirmed that the listing is complete.
     async fn next(&mut self) -> Result<Vec<RemoteEntry>, RemoteError>;
 }
 
 /// A download in progress.
-#[async_trait]
+#[dyn_async]
 pub trait Reader: Send {
     /// Returns at least one more byte, or `None` once the server has confirmed the end of the file.
     async fn next(&mut self) -> Result<Option<Bytes>, RemoteError>;
 }
 
 /// An upload in progress. Dropping it leaves an unknown part of the data on the server.
-#[async_trait]
+#[dyn_async]
 pub trait Writer: Send {
     /// Precedes the data of a delivery, with its size and with a key that is the same for each attempt.
     fn announce(&mut self, _key: &str, _size: u64) {}

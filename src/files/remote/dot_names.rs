@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_model::clock::UnixMillis;
 use argosy_storage::names::split;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 
 use crate::client::{Client, Listing, Reader, RemoteAttributes, RemoteEntry, RemoteError, WriteMode, Writer};
 
@@ -92,7 +92,7 @@ impl DotNameClient {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for DotNameClient {
     fn is_usable(&self) -> bool {
         self.inner.is_usable()
@@ -163,7 +163,7 @@ impl Client for DotNameClient {
 
 struct DotNameListing(Box<dyn Listing>);
 
-#[async_trait]
+#[dyn_async]
 impl Listing for DotNameListing {
     async fn next(&mut self) -> Result<Vec<RemoteEntry>, RemoteError> {
         let mut entries = self.0.next().await?;

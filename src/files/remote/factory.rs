@@ -11,7 +11,7 @@ use argosy_node::logins::{Initiator, Logins};
 use argosy_storage::object::{RequestObserver, Unseal};
 use argosy_storage::{Backend, Environment};
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use rustls::ClientConfig;
 use tokio::sync::OnceCell;
 use zeroize::Zeroizing;
@@ -97,7 +97,7 @@ struct LazyConnector {
     refuses_dots: Arc<AtomicBool>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for LazyConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         let connector = self.built.get_or_try_init(|| self.build()).await?;

@@ -7,7 +7,7 @@ use argosy_model::catalog::{Kind, Object, Secret, Storage, StorageBackend};
 use argosy_node::logins::{CredentialId, Initiator, Logins};
 use argosy_node::sessions::OpenSessions;
 use argosy_storage::object::Unseal;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use parking_lot::Mutex;
 
 use crate::client::{Client, Connector, Observer, RemoteError};
@@ -137,7 +137,7 @@ impl LimitedConnector {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for LimitedConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         let credential = self.identify().await?;

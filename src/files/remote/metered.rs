@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use argosy_model::clock::UnixMillis;
 use argosy_storage::object::RequestObserver;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 
 use crate::client::{Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteError, WriteMode, Writer};
 
@@ -29,7 +29,7 @@ pub struct MeteredConnector {
     pub connections: ConnectionCount,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for MeteredConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         let inner = measure(&self.requests, "connect", self.inner.connect(observer)).await?;
@@ -74,7 +74,7 @@ async fn measure<T>(
     result
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for MeteredClient {
     fn is_usable(&self) -> bool {
         self.inner.is_usable()

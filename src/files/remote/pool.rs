@@ -331,7 +331,7 @@ pub(crate) mod tests {
     use std::sync::atomic::{AtomicBool, AtomicUsize};
 
     use argosy_model::clock::UnixMillis;
-    use async_trait::async_trait;
+    use argosy_util::task::dyn_async;
     use futures_util::FutureExt;
     use futures_util::future::join_all;
     use tokio::task::yield_now;
@@ -357,7 +357,7 @@ pub(crate) mod tests {
         _counted: Arc<()>,
     }
 
-    #[async_trait]
+    #[dyn_async]
     impl Connector for Arc<Server> {
         async fn connect(&self, _: &Observer) -> Result<Box<dyn Client>, RemoteError> {
             let login = self.logins.fetch_add(1, SeqCst);
@@ -374,7 +374,7 @@ pub(crate) mod tests {
         }
     }
 
-    #[async_trait]
+    #[dyn_async]
     impl Client for Connection {
         fn is_usable(&self) -> bool {
             !self.is_broken.load(SeqCst)

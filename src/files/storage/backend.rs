@@ -6,7 +6,7 @@ use std::time::Duration;
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use crate::{
@@ -110,7 +110,7 @@ pub type PropertyUpdate = Box<dyn FnOnce(&[u8]) -> Bytes + Send>;
 ///
 /// The VFS polls the future of a change to completion even if its client disconnects. Other futures may be dropped at
 /// any time. No method blocks the caller's thread.
-#[async_trait]
+#[dyn_async]
 pub trait Backend: TransferBackend {
     /// Returns the optional abilities of the storage.
     fn capabilities(&self) -> Capabilities;
@@ -309,7 +309,7 @@ pub trait Backend: TransferBackend {
 }
 
 /// An open folder. Its memory use is independent of the number of entries.
-#[async_trait]
+#[dyn_async]
 pub trait Folder: Send + Sync {
     /// Returns between 1 and `max` more entries, excluding `.` and `..`, or none at the end.
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError>;

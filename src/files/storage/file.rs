@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use crate::{AttributeChange, Attributes, Chunk, Granted, Location, Precondition, PrefixHash, StorageError};
@@ -119,7 +119,7 @@ pub struct Published {
 
 /// A file that is open for reading, or also for [writing](WritableFile). Calls may run concurrently, and none blocks the
 /// caller's thread. A read-only file is closed by dropping it.
-#[async_trait]
+#[dyn_async]
 pub trait File: Any + Send + Sync {
     /// Returns what was determined when the file was opened.
     fn open_result(&self) -> &OpenResult;
@@ -187,7 +187,7 @@ pub struct PromisedContent {
 /// The VFS ends it with one call of [`commit`](Self::commit), [`release`](Self::release) or [`Resumable::suspend`], and
 /// afterwards calls only [`File::open_result`]. It polls those and writes to completion. Dropping a file without such a call
 /// must not publish it.
-#[async_trait]
+#[dyn_async]
 pub trait WritableFile: File {
     /// Reads up to `length` bytes at `offset` of a resumed upload, before its first write. The result may be short.
     ///
@@ -270,7 +270,7 @@ pub trait WritableFile: File {
 }
 
 /// The progress of a resumable upload, while one request has it [locked](crate::LockedUpload).
-#[async_trait]
+#[dyn_async]
 pub trait Resumable: Send + Sync {
     /// Stores the total `length` of the upload, and the offset from which its data does not count as received
     /// because a checksum has yet to be verified.
@@ -284,7 +284,7 @@ pub trait Resumable: Send + Sync {
 /// A published file that was opened for writing on a storage that cannot change it. It carries only the result of the open.
 pub struct ExistingFile(pub OpenResult);
 
-#[async_trait]
+#[dyn_async]
 impl File for ExistingFile {
     fn open_result(&self) -> &OpenResult {
         &self.0
@@ -307,7 +307,7 @@ impl File for ExistingFile {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WritableFile for ExistingFile {
     async fn write_at(&self, _offset: u64, _data: Bytes) -> Result<(), StorageError> {
         Err(not_in_place())

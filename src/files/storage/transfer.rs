@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Unavailability;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -73,8 +73,8 @@ pub struct Move {
 }
 
 /// Writes a file in order. Dropping it leaves an unknown part of the data.
-#[async_trait]
-pub trait FileWriter: Send {
+#[dyn_async]
+pub trait FileWriter: Send + 'static {
     /// Returns the number of bytes that were taken over from an earlier attempt.
     fn resumed_size(&self) -> u64 {
         0
@@ -110,7 +110,7 @@ pub trait FileWriter: Send {
 ///
 /// In a call about a temporary object, the request's path is its target, and `name` is one path component that is never
 /// used for another object. The policy is asked only about symbolic links.
-#[async_trait]
+#[dyn_async]
 pub trait TransferBackend: Send + Sync {
     /// Fails if the storage as a whole does not respond.
     async fn check_available(&self) -> Result<(), Unavailability>;

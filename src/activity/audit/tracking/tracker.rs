@@ -14,7 +14,7 @@ use argosy_model::catalog::{ObjectId, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_node::NodeHandle;
 use argosy_node::peers::{PeerRoute, PeerRouter};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use parking_lot::Mutex;
 use rusqlite::params;
 use tokio::sync::Notify;
@@ -293,7 +293,7 @@ impl FileTracker {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Tracker for FileTracker {
     fn observe(&self, event: &Event) {
         for movement in movements(event, self.node.clock.now()) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_storage::{
     AttributeChange, Attributes, Caller, Chunk, File, FileState, OpenResult, Restriction, StorageError,
 };
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::change_published;
@@ -166,7 +166,7 @@ impl Source {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Transfer for Source {
     async fn pause(&mut self) {
         if self.stream.is_some() && self.end == self.size {
@@ -193,7 +193,7 @@ pub(super) struct Download {
     pub(super) task: Task<Source>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for Download {
     fn open_result(&self) -> &OpenResult {
         &self.opened

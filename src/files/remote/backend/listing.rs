@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use argosy_storage::names::is_staging;
 use argosy_storage::{Entry, Folder, StorageError};
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::server::{Connection, Server, attributes, is_temporary, is_valid};
@@ -132,7 +132,7 @@ impl RemoteFolder {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Folder for RemoteFolder {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError> {
         if self.ready.is_empty() {

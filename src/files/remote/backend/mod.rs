@@ -18,7 +18,7 @@ use argosy_storage::{
     AttributeChange, Attributes, Backend, Caller, Capabilities, ClientId, Entry, Environment, File, FileType, Folder,
     Location, MountedPath, NewName, OpenOptions, OpenResult, ProbeTarget, Request, StorageError, WritableFile,
 };
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -201,7 +201,7 @@ async fn change_published(
     Ok(())
 }
 
-#[async_trait]
+#[dyn_async]
 impl Backend for RemoteBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {

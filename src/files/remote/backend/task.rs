@@ -8,8 +8,8 @@ use std::time::Duration;
 use argosy_storage::StorageError;
 use argosy_storage::limits::MAX_QUEUED_WRITES;
 use argosy_util::error::Message;
+use argosy_util::task::dyn_async;
 use argosy_util::task::spawn;
-use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ const IDLE_AFTER: Duration = Duration::from_millis(500);
 const TIME_SLICE: Duration = Duration::from_secs(5);
 
 /// The state of an open file.
-#[async_trait]
+#[dyn_async]
 pub(super) trait Transfer: Send + 'static {
     /// Gives up the connection if the upload or download can continue on another.
     async fn pause(&mut self);

@@ -56,14 +56,14 @@ impl Disk {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for Memory {
     async fn connect(&self, _: &Observer) -> Remote<Box<dyn Client>> {
         Ok(Box::new(self.clone()))
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for Memory {
     fn is_usable(&self) -> bool {
         true
@@ -136,7 +136,7 @@ impl Client for Memory {
 /// Entries, and whether they repeat forever.
 struct Batch(Vec<RemoteEntry>, bool);
 
-#[async_trait]
+#[dyn_async]
 impl Listing for Batch {
     async fn next(&mut self) -> Remote<Vec<RemoteEntry>> {
         Ok(if self.1 {
@@ -149,7 +149,7 @@ impl Listing for Batch {
 
 struct Content(Bytes);
 
-#[async_trait]
+#[dyn_async]
 impl Reader for Content {
     async fn next(&mut self) -> Remote<Option<Bytes>> {
         Ok(Some(self.0.split_to(self.0.len().min(1000))).filter(|data| !data.is_empty()))
@@ -158,7 +158,7 @@ impl Reader for Content {
 
 struct Appender(Memory, Vec<u8>);
 
-#[async_trait]
+#[dyn_async]
 impl Writer for Appender {
     async fn write(&mut self, data: Bytes) -> Remote<()> {
         self.0.start("write")?.files.get_mut(&self.1).unwrap().extend(data);

@@ -11,7 +11,7 @@ use argosy_storage::{
     TemporaryState, TransferBackend,
 };
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
@@ -40,7 +40,7 @@ struct Upload {
     modified: Option<UnixMillis>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl FileWriter for Upload {
     fn resumed_size(&self) -> u64 {
         self.resumed_size
@@ -156,7 +156,7 @@ impl RemoteBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl TransferBackend for RemoteBackend {
     fn end_backoff(&self) {
         self.server.pool.end_backoff();

@@ -9,7 +9,7 @@ use argosy_storage::{
     OpenOptions, OpenResult, Precondition, PrefixHash, Published, ReorderBuffer, ReorderLimits, Request, Restriction,
     StorageError, WritableFile,
 };
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -312,7 +312,7 @@ impl Sink {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Transfer for Sink {
     async fn pause(&mut self) {
         if let Some(source) = &mut self.source {
@@ -454,7 +454,7 @@ impl Status {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for Upload {
     fn open_result(&self) -> &OpenResult {
         &self.opened
@@ -483,7 +483,7 @@ impl File for Upload {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WritableFile for Upload {
     async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError> {
         let offset = (!self.appends).then_some(offset);

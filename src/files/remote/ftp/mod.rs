@@ -21,7 +21,7 @@ use argosy_net::Socket;
 use argosy_net::dial::Dialer;
 use argosy_net::outbound::server_verifier;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use rustls::ClientConfig;
 use rustls::client::{ClientSessionMemoryCache, Resumption};
@@ -97,7 +97,7 @@ pub fn tls12_config(config: &ClientConfig, tls: &ClientTls) -> Option<Arc<Client
     ))
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for FtpConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         Ok(Box::new(FtpClient(Arc::new(Mutex::new(
@@ -348,7 +348,7 @@ fn parent(path: &[u8]) -> &[u8] {
     split(path).map_or(path, |(folder, _)| folder)
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for FtpClient {
     fn is_usable(&self) -> bool {
         self.0.try_lock().is_ok_and(|mut session| session.control.is_usable())
@@ -493,7 +493,7 @@ impl<T> Transfer<T> {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Listing for Transfer<Entries> {
     async fn next(&mut self) -> Result<Vec<RemoteEntry>, RemoteError> {
         let Some((mut session, mut entries)) = self.begin_step()? else {
@@ -506,7 +506,7 @@ impl Listing for Transfer<Entries> {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for Transfer<(Connection, Option<Bytes>)> {
     async fn next(&mut self) -> Result<Option<Bytes>, RemoteError> {
         let Some((mut session, (mut data, first))) = self.begin_step()? else {
@@ -521,7 +521,7 @@ impl Reader for Transfer<(Connection, Option<Bytes>)> {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Writer for Transfer<Connection> {
     async fn write(&mut self, bytes: Bytes) -> Result<(), RemoteError> {
         let Some((mut session, mut data)) = self.begin_step()? else {

@@ -13,7 +13,7 @@ use argosy_net::oauth::{AccessToken, MAX_RESPONSE_BYTES, TokenRefusal};
 use argosy_storage::names::split;
 use argosy_util::error::Message;
 use argosy_util::percent;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use http::Method;
 use tokio::sync::Mutex;
@@ -152,7 +152,7 @@ impl Api {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for ApiConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         if let Some(refusal) = self.0.refusal.lock().take() {
@@ -179,7 +179,7 @@ struct ApiClient {
     session: Arc<Session>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for ApiClient {
     fn is_usable(&self) -> bool {
         self.session.is_usable()
@@ -277,7 +277,7 @@ impl Post {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Writer for Post {
     fn announce(&mut self, key: &str, size: u64) {
         let Some((connection, request)) = self.unsent.take() else {

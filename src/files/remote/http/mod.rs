@@ -17,7 +17,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_net::dial::Dialer;
 use argosy_storage::FileType;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::header::{CONTENT_LENGTH, LAST_MODIFIED};
 use http::{HeaderValue, Method, StatusCode};
@@ -125,7 +125,7 @@ fn basic_authorization(user: &str, password: &str) -> Zeroizing<String> {
     value
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for HttpConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         let client = HttpClient(Session::open(self.clone(), observer).await?);
@@ -202,7 +202,7 @@ fn parse_time(text: &str) -> Option<UnixMillis> {
     Some(UnixMillis(time.or_else(|_| text.parse()).ok()?.as_millisecond()))
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for HttpClient {
     fn is_usable(&self) -> bool {
         self.0.is_usable()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_model::clock::UnixMillis;
 use argosy_storage::FileType;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use http::StatusCode;
 use quick_xml::escape::unescape;
@@ -305,7 +305,7 @@ impl Multistatus {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Listing for Multistatus {
     async fn next(&mut self) -> Result<Vec<RemoteEntry>, RemoteError> {
         let timeout = self.response.session.connector.dialer.timeout;

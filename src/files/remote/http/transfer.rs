@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use argosy_net::http_client::Connection;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream;
@@ -89,7 +89,7 @@ fn parse_range(text: &str) -> Option<(u64, u64)> {
     Some((first.parse().ok()?, size))
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for Download {
     async fn next(&mut self) -> Result<Option<Bytes>, RemoteError> {
         let Some(response) = &mut self.response else {
@@ -193,7 +193,7 @@ impl Upload {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Writer for Upload {
     async fn write(&mut self, mut data: Bytes) -> Result<(), RemoteError> {
         self.size += data.len() as u64;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::FSYNC;
@@ -132,7 +132,7 @@ impl SftpListing {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Listing for SftpListing {
     async fn next(&mut self) -> Result<Vec<RemoteEntry>, RemoteError> {
         self.failure.clone().map_or(Ok(()), Err)?;
@@ -274,7 +274,7 @@ impl SftpReader {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for SftpReader {
     async fn next(&mut self) -> Result<Option<Bytes>, RemoteError> {
         self.failure.clone().map_or(Ok(()), Err)?;
@@ -319,7 +319,7 @@ impl SftpWriter {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Writer for SftpWriter {
     async fn write(&mut self, mut data: Bytes) -> Result<(), RemoteError> {
         while !data.is_empty() {

@@ -15,7 +15,7 @@ use argosy_model::catalog::SftpStorage;
 use argosy_model::clock::UnixMillis;
 use argosy_net::dial::Dialer;
 use argosy_storage::FileType;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use parking_lot::Mutex;
 use russh::keys::{Algorithm, PrivateKey};
 use zeroize::Zeroizing;
@@ -74,7 +74,7 @@ impl SftpConnector {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for SftpConnector {
     async fn verify(&self, observer: &Observer) -> Result<(), RemoteError> {
         let ssh = self.handshake(observer).await?;
@@ -170,7 +170,7 @@ impl SftpClient {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for SftpClient {
     fn is_usable(&self) -> bool {
         self.session.is_open()

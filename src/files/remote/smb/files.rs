@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use argosy_storage::FileType;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use smb2::msg::create::ShareAccess;
 use smb2::msg::directory_info::{DirectoryInfoEntry, parse_entries};
@@ -87,7 +87,7 @@ fn entry(listed: DirectoryInfoEntry) -> RemoteEntry {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Listing for SmbListing {
     async fn next(&mut self) -> Result<Vec<RemoteEntry>, RemoteError> {
         let response = self
@@ -184,7 +184,7 @@ impl SmbReader {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for SmbReader {
     async fn next(&mut self) -> Result<Option<Bytes>, RemoteError> {
         self.failure.clone().map_or(Ok(()), Err)?;
@@ -275,7 +275,7 @@ impl SmbWriter {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Writer for SmbWriter {
     async fn write(&mut self, data: Bytes) -> Result<(), RemoteError> {
         self.state.clone()?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use argosy_model::catalog::SmbStorage;
 use argosy_net::dial::Dialer;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use smb2::client::connection::Connection;
 use smb2::crypto::encryption::Cipher;
 use smb2::types::Dialect;
@@ -29,7 +29,7 @@ pub struct SmbConnector {
     pub password: Zeroizing<String>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for SmbConnector {
     async fn connect(&self, observer: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         Ok(Box::new(SmbClient(self.open_share(observer).await?)))

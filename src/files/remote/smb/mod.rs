@@ -19,7 +19,7 @@ use argosy_model::path::{fold_case, windows};
 use argosy_storage::FileType;
 use argosy_storage::posix::may_be_alias;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use smb2::FileAttributes;
 use smb2::msg::create::{CreateDisposition, CreateRequest, ShareAccess};
 use smb2::msg::echo::EchoRequest;
@@ -210,7 +210,7 @@ impl SmbClient {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for SmbClient {
     fn is_usable(&self) -> bool {
         self.0.is_connected()

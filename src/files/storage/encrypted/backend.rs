@@ -9,7 +9,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::health::ObjectStoreReport;
 use argosy_model::path::VirtualPath;
 use argosy_util::error::Explain;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 
@@ -79,7 +79,7 @@ impl EncryptedBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Backend for EncryptedBackend {
     async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, StorageError> {
         let stored = self.inner.stat(request, follow).await?;
@@ -365,7 +365,7 @@ impl Listing {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Folder for Listing {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError> {
         let mut entries = self.inner.next(max).await?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::{Cipher, DecryptError, EncryptedBackend, HEADER_BYTES, plain_size, stored_size, to_plain};
@@ -113,7 +113,7 @@ impl Download {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for Download {
     fn open_result(&self) -> &OpenResult {
         &self.info

@@ -21,7 +21,7 @@ use argosy_model::catalog::{Object, Storage, StorageKeyState, ViewSource};
 use argosy_model::ids::Name;
 use argosy_model::path::fold_case;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 
 pub use self::format::{
     BLOCK_BYTES, Cipher, DecryptError, Encryptor, HEADER_BYTES, Header, Key, KeyId, plain_size, stored_size,
@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// Provides the storage keys. Each method fails with `Busy` while a key cannot be obtained.
-#[async_trait]
+#[dyn_async]
 pub trait KeySource: Send + Sync {
     /// Fails unless the node has a key for new files on `storage`.
     async fn check(&self, storage: &Name) -> Result<(), StorageError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Unavailability;
 use argosy_util::error::Explain;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -23,7 +23,7 @@ struct Writer {
     backend: EncryptedBackend,
 }
 
-#[async_trait]
+#[dyn_async]
 impl FileWriter for Writer {
     fn resumed_size(&self) -> u64 {
         plain_size(self.inner.resumed_size())
@@ -127,7 +127,7 @@ impl EncryptedBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl TransferBackend for EncryptedBackend {
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
         Ok(stream_file(self.open_for_reading(request).await?, offset))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::path::VirtualPath;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use futures_util::FutureExt;
 
 use super::ObjectContext;
@@ -117,7 +117,7 @@ impl ObjectBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Backend for ObjectBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use argosy_util::error::Message;
+use argosy_util::task::dyn_async;
 use argosy_util::task::spawn;
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
@@ -211,7 +211,7 @@ pub struct Download {
     pub reader: Reader,
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for Download {
     fn open_result(&self) -> &OpenResult {
         &self.info

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::client::{Client, ListQuery, ObjectError, folder_prefix};
@@ -115,7 +115,7 @@ impl Listing {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Folder for Listing {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError> {
         while self.ready.is_empty() && self.token.is_some() {

@@ -7,7 +7,7 @@ use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::PosixSettings;
@@ -70,7 +70,7 @@ fn upload(request: &Request, id: u128) -> UploadLocation {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Backend for PosixBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -76,7 +76,7 @@ impl PosixHandle {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for PosixHandle {
     fn open_result(&self) -> &OpenResult {
         &self.info
@@ -160,7 +160,7 @@ impl File for PosixHandle {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WritableFile for PosixHandle {
     async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError> {
         let file = self.file()?;
@@ -262,7 +262,7 @@ impl WritableFile for PosixHandle {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Resumable for PosixHandle {
     async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError> {
         self.run(move |file| {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
 use argosy_model::path::fold_case;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::fs::{Dir, OFlags};
@@ -50,7 +50,7 @@ pub(super) fn digest(context: &OpContext, mounted: MountedPath) -> Result<Folder
     Ok(digest)
 }
 
-#[async_trait]
+#[dyn_async]
 impl Folder for PosixFolder {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError> {
         let reader = self.reader.clone();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Unavailability;
 use argosy_util::error::Explain;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
@@ -181,7 +181,7 @@ impl Writer {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl FileWriter for Writer {
     fn resumed_size(&self) -> u64 {
         self.resumed_size
@@ -233,7 +233,7 @@ impl FileWriter for Writer {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl TransferBackend for PosixBackend {
     async fn check_available(&self) -> Result<(), Unavailability> {
         let posix = self.posix.clone();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{Kind, Object, Secret, StorageKey, StorageKeyState, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use zeroize::Zeroizing;
 
 use crate::StorageError;
@@ -56,7 +56,7 @@ impl TestKeys {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl KeySource for TestKeys {
     async fn newest(&self, _: &Name) -> Result<Key, StorageError> {
         Ok(Self::key())

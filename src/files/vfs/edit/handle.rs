@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_storage::{Committed, File, FileState, Location, OpenResult, Precondition, WritableFile};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::Edit;
@@ -44,7 +44,7 @@ impl Drop for Handle {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for Handle {
     fn open_result(&self) -> &OpenResult {
         &self.opened
@@ -79,7 +79,7 @@ impl File for Handle {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WritableFile for Handle {
     fn set_precondition(&self, _precondition: Precondition) -> Result<(), VfsError> {
         Err(VfsError::unsupported("conditional uploads"))

@@ -8,7 +8,7 @@ use argosy_model::catalog::tables::file_records::RecordId;
 use argosy_records::Table;
 use argosy_storage::names::ContentName;
 use argosy_storage::{Backend, Entry, FileType, Folder, Request};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use futures_util::FutureExt;
 
@@ -104,7 +104,7 @@ impl Listing {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Folder for Listing {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, VfsError> {
         loop {

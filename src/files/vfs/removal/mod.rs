@@ -17,7 +17,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -113,7 +113,7 @@ struct Run<'a> {
     confirmed_at: Mutex<Option<Instant>>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Fence for Run<'_> {
     async fn check(&self) -> Result<(), JobError> {
         let now = Instant::now();

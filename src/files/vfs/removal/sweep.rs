@@ -3,7 +3,7 @@
 use argosy_model::path::{MAX_PATH_BYTES, VirtualPath};
 use argosy_node::jobs::JobError;
 use argosy_storage::names::random_bits;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use aws_lc_rs::digest::{Context, SHA256};
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
@@ -14,7 +14,7 @@ use crate::{FileType, SystemCaller, VfsError};
 const CONCURRENT_FILES: usize = 16;
 
 /// Decides whether files may still be changed.
-#[async_trait]
+#[dyn_async]
 pub trait Fence: Send + Sync {
     /// Fails if they may not.
     async fn check(&self) -> Result<(), JobError>;

@@ -13,7 +13,7 @@ use argosy_storage::encrypted::{
 };
 use argosy_storage::{Backend, Folder, OpenOptions};
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use parking_lot::Mutex;
 
 use crate::{Inner, SystemCaller, Vfs, VfsError};
@@ -32,7 +32,7 @@ pub(crate) struct Encryption {
 
 struct NoKeys;
 
-#[async_trait]
+#[dyn_async]
 impl KeySource for NoKeys {
     async fn newest(&self, _: &Name) -> Result<Key, VfsError> {
         Err(VfsError::unsupported("encryption"))
@@ -53,7 +53,7 @@ struct KeysForPlace {
     place: String,
 }
 
-#[async_trait]
+#[dyn_async]
 impl KeySource for KeysForPlace {
     async fn newest(&self, storage: &Name) -> Result<Key, VfsError> {
         let key = self.keys.newest(storage).await?;

@@ -19,8 +19,8 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
+use argosy_util::task::dyn_async;
 use argosy_vfs::Vfs;
-use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -211,7 +211,7 @@ struct Arrivals {
     selector: Option<Selector>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl WatchedFolder for Arrivals {
     async fn visit(&self, since: UnixMillis, visit: &mut Visitor<'_>) -> Result<(), StateError> {
         let config = &self.config;
@@ -331,7 +331,7 @@ impl Arrivals {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl JobState for Lease {
     async fn load(&self, key: &str) -> Result<Option<Value>, StateError> {
         Ok(Lease::load(self, key).await?)

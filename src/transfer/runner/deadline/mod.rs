@@ -50,7 +50,7 @@ struct Arrival {
 type Visitor<'a> = dyn FnMut(Arrival) + Send + 'a;
 
 /// A folder in which files are expected.
-#[async_trait::async_trait]
+#[argosy_util::task::dyn_async]
 trait WatchedFolder: Send + Sync {
     /// Visits at least the files that have arrived after `since`.
     async fn visit(&self, since: UnixMillis, visit: &mut Visitor<'_>) -> Result<(), StateError>;

@@ -14,7 +14,7 @@ const HOUR: i64 = 3600;
 #[derive(Default)]
 struct Files(Mutex<Vec<(&'static str, i64)>>);
 
-#[async_trait::async_trait]
+#[argosy_util::task::dyn_async]
 impl WatchedFolder for Files {
     async fn visit(&self, _: UnixMillis, visit: &mut Visitor<'_>) -> Result<(), StateError> {
         for (name, hour) in self.0.lock().iter() {

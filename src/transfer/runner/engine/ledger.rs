@@ -13,7 +13,7 @@ use argosy_model::hold::HoldReason;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::routing::Key;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use aws_lc_rs::digest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ const GROUP_DELAY: Duration = Duration::from_millis(2);
 const PAGE_SIZE: usize = 500;
 
 /// The replicated state of a transfer's job, as JSON by key.
-#[async_trait]
+#[dyn_async]
 pub trait StateStore: Send + Sync {
     /// Returns the feature level of the cluster, which says what every node can read.
     fn feature_level(&self) -> u32;
@@ -431,7 +431,7 @@ impl Ledger {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl JobState for Ledger {
     async fn load(&self, key: &str) -> Result<Option<Value>, StateError> {
         // Wait for the queued writes before reading. An edit of the transfer cancels its schedule, whose last change

@@ -287,7 +287,7 @@ impl Job for TransferJob {
     }
 }
 
-#[async_trait::async_trait]
+#[argosy_util::task::dyn_async]
 impl StateStore for Lease {
     fn feature_level(&self) -> u32 {
         Lease::feature_level(self)

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use argosy_events::Event;
 use argosy_model::catalog::{Calendar, CronSchedule, Transfer, TransferTrigger};
 use argosy_model::clock::{Clock, UnixMillis};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ const MIN_PAUSE: i64 = 50;
 pub type StateError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The replicated state of a transfer's job. Changes are fenced by its lease.
-#[async_trait]
+#[dyn_async]
 pub trait JobState: Send + Sync {
     /// Reads the value under `key`.
     async fn load(&self, key: &str) -> Result<Option<Value>, StateError>;

@@ -20,7 +20,7 @@ pub(crate) struct MemoryJob {
     pub(crate) loses_replies: Mutex<bool>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl JobState for MemoryJob {
     async fn load(&self, key: &str) -> Result<Option<Value>, StateError> {
         Ok(self.values.lock().get(key).cloned())

@@ -14,7 +14,7 @@ use super::{Selector, SourceFile, SourceKind, SourceTree};
 /// The source of a selector that only checks names and sizes.
 struct Empty;
 
-#[async_trait::async_trait]
+#[argosy_util::task::dyn_async]
 impl SourceTree for Empty {
     async fn list(&self, _: &VirtualPath) -> Result<Box<dyn Folder>, StorageError> {
         Err(StorageError::NotFound)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use argosy_storage::{Entry, Folder};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use serde_json::{Value, json};
 
 use super::scan::MAX_FILES;
@@ -37,7 +37,7 @@ struct MemoryTree(Mutex<BTreeMap<(VirtualPath, Vec<u8>), Attributes>>);
 
 struct MemoryFolder(Box<dyn Iterator<Item = Entry> + Send + Sync>);
 
-#[async_trait]
+#[dyn_async]
 impl Folder for MemoryFolder {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError> {
         Ok(self.0.by_ref().take(max).collect())
@@ -48,7 +48,7 @@ fn key(path: &VirtualPath) -> (VirtualPath, Vec<u8>) {
     (path.parent().unwrap(), path.file_name().unwrap().to_vec())
 }
 
-#[async_trait]
+#[dyn_async]
 impl SourceTree for MemoryTree {
     async fn list(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, StorageError> {
         let entry = |name: &[u8], attributes| Entry {

@@ -8,8 +8,8 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::names::is_staging;
 use argosy_storage::{Attributes, Entry, FileType, Folder, FolderDigest, StorageError};
 use argosy_util::error::Message;
+use argosy_util::task::dyn_async;
 use argosy_vfs::SystemCaller;
-use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::marker::{FolderMarkers, MAX_LONE_MARKERS, Marker};
@@ -31,14 +31,14 @@ const MAX_ASIDE_FILES: usize = 1_000;
 const BATCH_ENTRIES: usize = 1024;
 
 /// The operations on the source storage.
-#[async_trait]
+#[dyn_async]
 pub(crate) trait SourceTree: Send + Sync {
     async fn list(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, StorageError>;
     async fn attributes(&self, path: &VirtualPath) -> Result<Attributes, StorageError>;
     async fn remove(&self, path: &VirtualPath) -> Result<(), StorageError>;
 }
 
-#[async_trait]
+#[dyn_async]
 impl SourceTree for SystemCaller {
     async fn list(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, StorageError> {
         self.list_in_turn(path).await

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_model::clock::UnixMillis;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -59,7 +59,7 @@ impl Drop for Handle {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for Handle {
     fn open_result(&self) -> &OpenResult {
         &self.info
@@ -95,7 +95,7 @@ impl File for Handle {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WritableFile for Handle {
     async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
         let mut content = self.upload.content().await;
@@ -195,7 +195,7 @@ pub(super) struct ResumableHandle {
     pub stored: Arc<dyn Resumable>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Resumable for ResumableHandle {
     async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError> {
         let mut content = self.handle.upload.content().await;

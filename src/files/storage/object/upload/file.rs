@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_util::error::Message;
+use argosy_util::task::dyn_async;
 use argosy_util::task::spawn;
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -169,7 +169,7 @@ impl UploadFile {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for UploadFile {
     fn open_result(&self) -> &OpenResult {
         &self.info
@@ -198,7 +198,7 @@ impl File for UploadFile {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WritableFile for UploadFile {
     async fn read_resumed(&self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
         self.upload
@@ -307,7 +307,7 @@ impl WritableFile for UploadFile {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Resumable for UploadFile {
     async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError> {
         let is_unchecked = unchecked_from.is_some();

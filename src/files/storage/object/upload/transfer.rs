@@ -22,7 +22,7 @@ use std::time::Duration;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Unavailability;
 use argosy_util::percent;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::Method;
@@ -397,7 +397,7 @@ impl Writer {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl FileWriter for Writer {
     async fn write(&mut self, mut data: Bytes) -> Result<(), StorageError> {
         while !data.is_empty() {
@@ -497,7 +497,7 @@ impl FileWriter for Writer {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl TransferBackend for ObjectBackend {
     async fn check_available(&self) -> Result<(), Unavailability> {
         let client = self.client().await.map_err(StorageError::from)?;

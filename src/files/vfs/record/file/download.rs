@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use argosy_storage::{AttributeChange, Attributes, Backend, Chunk, File, FileState, FileVersion, OpenResult, Request};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -53,7 +53,7 @@ impl Download {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for Download {
     fn open_result(&self) -> &OpenResult {
         &self.opened

@@ -11,7 +11,7 @@ use argosy_storage::{
     AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, MountedPath, OpenOptions, OpenResult,
     Precondition, PrefixHash, Published, Request, WritableFile,
 };
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -314,7 +314,7 @@ impl Closing {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl File for Upload {
     fn open_result(&self) -> &OpenResult {
         &self.opened
@@ -353,7 +353,7 @@ impl File for Upload {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WritableFile for Upload {
     async fn commit(&self) -> Result<Committed, VfsError> {
         if self.file.state() != FileState::Staged || self.file.failure().is_some() {

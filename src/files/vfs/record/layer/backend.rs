@@ -12,7 +12,7 @@ use argosy_storage::{
     LockedUpload, MountedPath, NameLock, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget, PropertyUpdate,
     Request, UploadState, WritableFile,
 };
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::{RecordLayer, for_path, place_of};
@@ -52,7 +52,7 @@ impl RecordLayer {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Backend for RecordLayer {
     async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, VfsError> {
         self.stat_with_records(request, follow).await

@@ -6,7 +6,7 @@ use argosy_storage::{
     Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, Request, TemporaryState, TransferBackend,
     stream_file,
 };
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 
 use super::{RecordLayer, place_of};
 use crate::VfsError;
@@ -21,7 +21,7 @@ impl RecordLayer {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl TransferBackend for RecordLayer {
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, VfsError> {
         if self.has_record(&request.mounted) {

@@ -10,7 +10,7 @@ use argosy_storage::{
     Archiver, AttributeChange, Attributes, Chunk, Committed, Entry, File, FileState, FileVersion, FileWriter, Folder,
     Location, Loss, MountedPath, OpenResult, Precondition, PromisedContent, Resumable, WritableFile,
 };
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -72,7 +72,7 @@ impl Listing {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Folder for Listing {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, VfsError> {
         let mut entries = Vec::new();
@@ -176,7 +176,7 @@ impl Upload {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl<F: File + ?Sized, X: Send + Sync + 'static> File for Opened<F, X> {
     fn open_result(&self) -> &OpenResult {
         match &self.original {
@@ -234,7 +234,7 @@ impl<F: File + ?Sized, X: Send + Sync + 'static> File for Opened<F, X> {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WritableFile for Upload {
     async fn commit(&self) -> Result<Committed, VfsError> {
         let committed = self.commit_in_turn().await;
@@ -324,7 +324,7 @@ struct Resuming {
     stored: Arc<dyn Resumable>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Resumable for Resuming {
     async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), VfsError> {
         self.stored.update_resumable(length, unchecked_from).await
@@ -354,7 +354,7 @@ impl Temporary {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl FileWriter for Temporary {
     async fn copy_from(&mut self, source: &MountedPath, version: FileVersion) -> Result<bool, VfsError> {
         let version = self.site.stored_version(source, version).await?;

@@ -13,7 +13,7 @@ use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_util::backoff;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -95,7 +95,7 @@ struct MoveFence {
     confirmed_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Fence for MoveFence {
     async fn check(&self) -> Result<(), JobError> {
         let mut confirmed_at = self.confirmed_at.lock().await;

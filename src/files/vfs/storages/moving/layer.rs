@@ -19,7 +19,7 @@ use argosy_storage::{
     WritableFile,
 };
 use argosy_util::error::Message;
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 
 use super::file::{Download, Listing, Original, Temporary, Upload};
@@ -221,7 +221,7 @@ impl Call<'_> {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Backend for MoveLayer {
     async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, VfsError> {
         let call = self.enter(request, Work::Read).await?;
@@ -449,7 +449,7 @@ impl Backend for MoveLayer {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl TransferBackend for MoveLayer {
     async fn check_available(&self) -> Result<(), Unavailability> {
         self.stored().check_available().await

@@ -7,7 +7,7 @@ use crate::tests::fixture::{Fixture, User, path};
 
 struct Allows(bool);
 
-#[async_trait::async_trait]
+#[argosy_util::task::dyn_async]
 impl Fence for Allows {
     async fn check(&self) -> Result<(), JobError> {
         if self.0 { Ok(()) } else { Err("lost".into()) }

@@ -28,8 +28,8 @@ use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::UnixMillis;
 use argosy_storage::posix::Faults;
+use argosy_util::task::dyn_async;
 use argosy_vfs::VfsHooks;
-use async_trait::async_trait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -55,7 +55,7 @@ type Intercept = Box<dyn FnMut(&Changes) -> Commit + Send>;
 
 struct MapStore(Rows, Mutex<Intercept>, Arc<Mutex<Arc<View>>>, Clock);
 
-#[async_trait]
+#[dyn_async]
 impl StateStore for MapStore {
     fn feature_level(&self) -> u32 {
         argosy_model::catalog::feature_level::NEWEST
@@ -97,7 +97,7 @@ impl StateStore for MapStore {
 
 struct Alice(PathBuf);
 
-#[async_trait]
+#[dyn_async]
 impl Tracker for Alice {
     fn observe(&self, _: &Event) {}
 

@@ -14,7 +14,7 @@ use argosy_remote::pool::Pool;
 use argosy_remote::probe::Probe;
 use argosy_storage::names::split;
 use argosy_storage::{Backend, Environment, FileType};
-use async_trait::async_trait;
+use argosy_util::task::dyn_async;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -156,7 +156,7 @@ fn attributes(file: &File, missing_bytes: u64) -> RemoteAttributes {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Connector for Server {
     async fn connect(&self, _: &Observer) -> Result<Box<dyn Client>, RemoteError> {
         if let Some(error) = self.disk().connect_error.clone() {
@@ -166,7 +166,7 @@ impl Connector for Server {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Client for Server {
     fn is_usable(&self) -> bool {
         true
@@ -269,7 +269,7 @@ impl Client for Server {
 
 struct Entries(Vec<RemoteEntry>);
 
-#[async_trait]
+#[dyn_async]
 impl Listing for Entries {
     async fn next(&mut self) -> Result<Vec<RemoteEntry>, RemoteError> {
         Ok(std::mem::take(&mut self.0))
@@ -284,7 +284,7 @@ struct Open {
     start: usize,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for Open {
     async fn next(&mut self) -> Result<Option<Bytes>, RemoteError> {
         self.server.wait().await;
@@ -308,7 +308,7 @@ impl Reader for Open {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Writer for Open {
     async fn write(&mut self, data: Bytes) -> Result<(), RemoteError> {
         self.server.wait().await;
