@@ -340,6 +340,7 @@ fn lftp_mirrors_trees_in_both_directions() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn ncftp_transfers_trees_resumes_and_lists() {
     let shared = shared_cluster();
     let cluster = &*shared;
@@ -428,6 +429,7 @@ fn ncftp_transfers_trees_resumes_and_lists() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn ftplib_checks_pass_with_tls_resumption() {
     let shared = shared_cluster();
     let cluster = &*shared;

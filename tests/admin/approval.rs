@@ -33,6 +33,7 @@ fn set_up<'a>(cluster: &'a Cluster, lines: &[&str]) -> [Administrator<'a>; 2] {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn applies_exactly_what_a_second_person_has_reviewed() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

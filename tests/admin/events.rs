@@ -61,6 +61,7 @@ fn assert_event(events: &[Value], number: u64, name: &str, outcome: &str, fields
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn administrative_actions_are_journaled() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

@@ -99,6 +99,7 @@ fn proxy_header_identifies_client_for_history_and_bans() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn health_port_serves_only_health_checks_even_to_an_owner() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -48,6 +48,7 @@ fn names_in_the_metrics_need_a_token_or_a_network() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn file_that_crosses_between_tenants_tells_neither_of_the_other() {
     let _guard = concurrent_guard();
     let cluster = start();

@@ -418,6 +418,7 @@ fn no_operation_reaches_or_reveals_another_tenant() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn objects_cannot_leave_their_tenant() {
     let _guard = concurrent_guard();
     let cluster = start();

@@ -21,6 +21,7 @@ fn run_auth_steps(login: &Login, steps: Value) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn accepts_only_required_method() {
     let shared = shared_cluster();
     for (required_auth, accepts_key, accepts_password) in

@@ -230,6 +230,7 @@ fn http2_burst_does_not_find_password_of_signed_in_account() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn only_distinct_passwords_cause_ban_and_key_sessions_survive_it() {
     let cluster = Cluster::start(3);
     set_throttle(&cluster, json!({"max_failures_per_address": 2}));

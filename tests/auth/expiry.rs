@@ -38,6 +38,7 @@ fn change_expired_password(login: &Login, old: &str, rejected: &[&str], new: &st
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn enforces_password_policy_and_inactivity_limit() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -52,6 +52,7 @@ pub fn count(cluster: &Cluster, series: &str, labels: &str, service: &Service<'_
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn idle_connections_lock_nobody_out() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

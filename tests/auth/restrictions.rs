@@ -237,6 +237,7 @@ fn service_admits_and_restricts_listed_accounts_and_groups() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn rate_limits_apply_per_account_and_direction() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);

@@ -145,6 +145,7 @@ fn assert_aborted(download: &mut Child, description: &str) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn token_works_within_scope_until_deleted_or_expired() {
     let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));

@@ -142,6 +142,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn nothing_remains_of_a_stolen_password() {
     let _guard = concurrent_guard();
     let cluster = start_node();

@@ -353,6 +353,7 @@ fn admin_api_works_with_curl_and_cluster_ca() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn batched_apply_keeps_batches_before_rejected_one() {
     let shared = shared_cluster();
     let object =

@@ -25,6 +25,7 @@ fn run_for_revision(cluster: &Cluster, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn rollback_reverts_change_but_not_credentials() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
@@ -179,6 +180,7 @@ fn dry_run_previews_apply_and_then_reports_no_changes() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn list_filters_and_openapi_output_work() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

@@ -28,6 +28,7 @@ fn to_script(page: &str) -> String {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn tutorial_works_for_an_ordinary_user() {
     follow_tutorial(
         repository_root(),

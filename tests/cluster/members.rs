@@ -103,6 +103,7 @@ fn learner_with_dns_name_serves_clients_moves_and_changes_role() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn drain_closes_idle_connections_and_waits_for_transfers() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

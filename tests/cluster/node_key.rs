@@ -79,6 +79,7 @@ fn assert_start_fails(node: &Node, configure: impl FnOnce(&mut Command), expecte
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn sealed_node_needs_passphrase_and_leaks_no_keys() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

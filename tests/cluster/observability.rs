@@ -216,6 +216,7 @@ fn status_via_socket(cluster: &Cluster, mut command: Command) -> process::Comman
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn admin_socket_rejects_unprivileged_users() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

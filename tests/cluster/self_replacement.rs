@@ -93,6 +93,7 @@ fn wait_for_voters(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn empty_nodes_form_one_cluster_and_replace_themselves() {
     let _guard = concurrent_guard();
     let cluster = empty_nodes();

@@ -109,6 +109,7 @@ fn port_change_does_not_disturb_transfers() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn bind_failure_is_reported_and_other_services_keep_running() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

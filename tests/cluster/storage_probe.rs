@@ -136,6 +136,7 @@ fn storage_that_is_missing_or_not_shared_is_reported() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn nothing_is_written_where_a_mount_has_gone_and_its_transfer_moves() {
     let _guard = concurrent_guard();
     let (cluster, root) = start_with_private_roots();

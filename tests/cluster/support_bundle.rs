@@ -31,6 +31,7 @@ pub fn unpacked(cluster: &Cluster, flags: &[&str]) -> (Value, BTreeMap<String, S
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn bundle_is_anonymized_and_needs_no_quorum() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

@@ -86,6 +86,7 @@ fn find_who_downloaded_a_file() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn hostile_names_are_inert_in_pages_and_exports() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

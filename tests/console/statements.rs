@@ -91,6 +91,7 @@ fn resend_that_is_given_up_leaves_the_first_delivery_and_names_who_decided() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn payment_is_released_by_another_person_and_then_waits_for_the_bank() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -157,6 +158,7 @@ fn payment_is_released_by_another_person_and_then_waits_for_the_bank() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn evidence_covers_administrators_and_names_a_missing_node() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
@@ -203,6 +205,7 @@ fn evidence_covers_administrators_and_names_a_missing_node() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn join_token_is_shown_while_it_waits_for_approval() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

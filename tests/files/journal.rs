@@ -57,6 +57,7 @@ fn killed_node_keeps_acknowledged_events_and_reports_gap() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn full_journal_disk_refuses_or_continues_and_recovers() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

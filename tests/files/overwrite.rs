@@ -247,6 +247,7 @@ pub fn assert_overwrites_are_atomic(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn killed_ssh_client_leaves_old_file() {
     kill_each(&shared_cluster(), SSH_CLIENTS.iter().map(|line| ("sftp", *line)));
 }

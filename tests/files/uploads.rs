@@ -210,6 +210,7 @@ fn resume_does_not_append_new_data_to_old_file() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn full_disk_fails_upload_with_reason_and_node_keeps_serving() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -388,6 +388,7 @@ impl Ftp {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn failure_never_looks_like_the_end_of_a_file() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -571,6 +572,7 @@ fn transfers_leave_through_the_first_gateway_that_works() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn token_works_once_and_revocation_cuts_off_at_once() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

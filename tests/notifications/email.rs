@@ -147,6 +147,7 @@ fn path_in(message: &serde_json::Value) -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn oauth_tokens_are_cached_and_renewed() {
     let _guard = concurrent_guard();
     let mut fixture = Fixture::start();

@@ -53,6 +53,7 @@ fn sender_is_told_of_each_first_download() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn restricted_folder_link_of_a_directory_user() {
     let _guard = concurrent_guard();
     let mut fixture = start();

@@ -86,6 +86,7 @@ fn await_file(cluster: &Cluster, account: &str, path: &str) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn file_that_a_partner_removes_unread_raises_an_alert_and_comes_back() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -113,6 +114,7 @@ fn file_that_a_partner_removes_unread_raises_an_alert_and_comes_back() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn orders_of_a_period_are_resent_without_the_invoices() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme", "bolt"]);
@@ -159,6 +161,7 @@ fn orders_of_a_period_are_resent_without_the_invoices() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn legal_hold_prevents_an_erasure_a_move_and_a_deletion() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme", "bolt", "long"]);
@@ -252,6 +255,7 @@ fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn archive_gives_way_to_uploads_with_an_alert() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -69,6 +69,7 @@ fn cancelled_upload_is_held_until_its_sender_or_an_operator_decides() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn operator_cannot_release_a_payment_that_they_have_resent() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["bank"]);
@@ -117,6 +118,7 @@ fn operator_cannot_release_a_payment_that_they_have_resent() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn temporary_name_that_our_account_leaves_in_an_outbox_is_reported() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -174,6 +176,7 @@ fn repeated_payment_is_held_beside_its_original() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn sender_that_reuses_a_name_has_each_file_delivered_in_order() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -197,6 +200,7 @@ fn sender_that_reuses_a_name_has_each_file_delivered_in_order() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn partner_cannot_collect_a_file_that_our_program_is_still_writing() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -230,6 +234,7 @@ fn partner_cannot_collect_a_file_that_our_program_is_still_writing() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn files_that_wait_under_one_name_leave_in_order_and_only_a_retry_is_held() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -258,6 +263,7 @@ fn files_that_wait_under_one_name_leave_in_order_and_only_a_retry_is_held() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn pulled_file_is_not_delivered_again_for_a_new_time_or_by_a_new_transfer() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);

@@ -275,6 +275,7 @@ pub fn assert_lifecycle(cluster: &Cluster, interface: &mut dyn Interface) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn three_partners_come_and_go_with_the_cli() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

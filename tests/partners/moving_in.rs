@@ -47,6 +47,7 @@ fn root_of(cluster: &Cluster) -> std::path::PathBuf {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn imported_logins_get_routes_with_their_own_folders() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -107,6 +108,7 @@ fn imported_logins_get_routes_with_their_own_folders() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn new_partner_has_the_folders_that_its_script_expects_even_after_their_removal() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -174,6 +176,7 @@ fn dry_run_reports_drift_and_a_slip_has_its_line() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn edited_location_of_a_storage_repeats_no_delivery() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

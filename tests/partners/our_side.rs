@@ -48,6 +48,7 @@ pub fn collect(cluster: &Cluster, account: &str, path: &str) -> String {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn one_account_of_ours_serves_each_partner_until_it_is_deleted() {
     let _guard = concurrent_guard();
     let cluster = start_on_encrypted_bucket("our-account");

@@ -150,6 +150,7 @@ fn name_decides_the_partner_and_a_typo_delivers_nothing() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn group_does_not_wait_for_one_partner_and_each_gets_a_proof() {
     let _guard = concurrent_guard();
     let cluster = start_on_encrypted_bucket("group");
@@ -234,6 +235,7 @@ fn group_does_not_wait_for_one_partner_and_each_gets_a_proof() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn changed_group_neither_repeats_nor_drops_a_file() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme", "bolt"]);
@@ -273,6 +275,7 @@ fn changed_group_neither_repeats_nor_drops_a_file() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn renamed_file_is_delivered_once_all_partners_have_it() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme", "bolt"]);
@@ -380,6 +383,7 @@ fn assert_routes_within_a_tenant(cluster: &Cluster, storage: &str, attachment_by
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn files_stay_within_their_tenant_on_an_encrypted_bucket() {
     let _guard = concurrent_guard();
     assert_routes_within_a_tenant(&start_on_encrypted_bucket("routed-tenant"), "bucket", 100_000);

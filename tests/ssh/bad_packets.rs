@@ -5,6 +5,7 @@ use serde_json::json;
 use crate::support::{Account, Login, shared_cluster};
 
 #[test]
+#[ignore = "full: slow"]
 fn bad_packet_gets_error_or_closes_only_its_channel() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

@@ -375,6 +375,7 @@ fn interrupted_sshfs_copy_resumes_on_other_node() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn open_flags_work_as_with_openssh_and_in_drop_box() {
     let shared = shared_cluster();
     let mut account = Account::new(&shared);
@@ -390,6 +391,7 @@ fn open_flags_work_as_with_openssh_and_in_drop_box() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn paramiko_operations_work_on_every_node() {
     let shared = shared_cluster();
     let account = Account::create_with_links(&shared);

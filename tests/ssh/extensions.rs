@@ -8,6 +8,7 @@ use crate::support::account::random_bytes;
 use crate::support::{Account, Login, process, shared_cluster};
 
 #[test]
+#[ignore = "full: slow"]
 fn advertised_extensions_work_with_non_utf8_names() {
     let shared = shared_cluster();
     let account = Account::create_with_links(&shared);

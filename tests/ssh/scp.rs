@@ -62,6 +62,7 @@ fn set_distinct_attributes(root: &Path) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn legacy_scp_preserves_modes_and_times_on_every_node() {
     let shared = shared_cluster();
     let (account, local, logins) = prepare_transfer(&shared, "scp-old");
@@ -238,6 +239,7 @@ fn globs_expand_and_errors_do_not_abort_copy() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn pscp_copies_trees_over_scp_on_every_node() {
     let shared = shared_cluster();
     let (account, local, logins) = prepare_transfer(&shared, "pscp-scp");

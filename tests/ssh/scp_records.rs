@@ -52,6 +52,7 @@ fn files_in(root: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn malformed_records_are_rejected_and_leave_no_files() {
     let shared = shared_cluster();
     let (account, root) = account_without_partial_uploads(&shared, "scp-liars");

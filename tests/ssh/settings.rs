@@ -52,6 +52,7 @@ fn debian_ssh_audit() -> Command {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn modern_policy_passes_audit_and_accepts_modern_clients() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
@@ -174,6 +175,7 @@ fn each_policy_accepts_only_its_algorithms() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn algorithms_change_on_every_node_during_sessions() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

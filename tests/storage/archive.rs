@@ -384,6 +384,7 @@ fn nothing_is_destroyed_in_a_bucket() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn nothing_is_destroyed_in_an_encrypted_bucket() {
     check_bucket(Flavor::Minio, true);
 }
@@ -395,6 +396,7 @@ fn nothing_is_destroyed_on_garage() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn person_restores_only_their_own_files_in_the_web_client() {
     let cluster = crate::support::shared_cluster();
     let [ann, bob] = [(); 2].map(|()| Site::new(&cluster, "files"));
@@ -436,6 +438,7 @@ fn person_restores_only_their_own_files_in_the_web_client() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn tenant_has_its_own_archive_whose_files_follow_a_new_key() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::start(1);

@@ -153,6 +153,7 @@ fn distributed_minio_is_read_but_not_written() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn garage_of_an_outdated_or_unknown_version_takes_no_uploads() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::OutdatedGarage).bucket();

@@ -234,6 +234,7 @@ fn clients_work_on_a_bucket() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn scanners_scripts_and_transfers_put_no_content_on_a_disk() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::start(1);

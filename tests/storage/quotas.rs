@@ -53,6 +53,7 @@ fn check_every_operation(cluster: &Cluster, storage: &str) -> Account {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn no_operation_exceeds_a_quota_or_makes_its_usage_drift() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -238,6 +238,7 @@ fn request_file(stream: &mut TlsStream, account: &Account, method: &str) -> Stri
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn enabling_client_certificates_allows_passwordless_login() {
     let shared = shared_cluster();
     renew(&shared, 0, "asking");

@@ -120,6 +120,7 @@ fn early_refusal_has_the_servers_words_and_a_wrong_key_pauses() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn file_in_doubt_keeps_its_alert_when_it_is_overwritten() {
     let shared = shared_cluster();
     let mut transfer = Fixture::new(shared.cluster());

@@ -69,6 +69,7 @@ fn dispatcher_moves_the_uploads_of_every_node() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn edits_pauses_and_dry_runs_send_nothing_twice() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);

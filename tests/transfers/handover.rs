@@ -7,6 +7,7 @@ use super::{Fixture, await_file, await_names, names, put_object};
 use crate::support::{Cluster, Login, bucket, concurrent_guard, shared_cluster};
 
 #[test]
+#[ignore = "full: slow"]
 fn pooled_client_finishes_its_uploads_through_any_node() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);
@@ -33,6 +34,7 @@ fn pooled_client_finishes_its_uploads_through_any_node() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn handed_over_file_in_a_bucket_does_not_pass_for_an_upload_with_the_same_content() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::Minio).bucket();
@@ -61,6 +63,7 @@ fn handed_over_file_in_a_bucket_does_not_pass_for_an_upload_with_the_same_conten
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn script_finds_a_waiting_upload_under_its_name() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -88,6 +91,7 @@ fn script_finds_a_waiting_upload_under_its_name() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn leader_publishes_the_waiting_upload_of_a_node_that_has_failed() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

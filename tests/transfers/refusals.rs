@@ -28,6 +28,7 @@ fn test_partner(fixture: &mut Fixture<'_>, mut server: Value) -> String {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn refused_put_has_failed_with_its_status() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -76,6 +77,7 @@ fn share_that_vetoes_a_leading_dot_is_a_source_and_a_destination() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn listing_that_is_cut_short_is_reported_and_its_files_are_taken() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -103,6 +105,7 @@ fn listing_that_is_cut_short_is_reported_and_its_files_are_taken() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn partner_test_finds_that_a_source_refuses_deletions() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -114,6 +117,7 @@ fn partner_test_finds_that_a_source_refuses_deletions() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn kept_files_are_not_delivered_again_when_the_server_gets_a_character_set() {
     use std::os::unix::ffi::OsStrExt;
 
@@ -139,6 +143,7 @@ fn kept_files_are_not_delivered_again_when_the_server_gets_a_character_set() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn private_key_with_a_passphrase_logs_in() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

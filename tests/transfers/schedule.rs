@@ -137,6 +137,7 @@ fn expected_files_are_counted_and_reported_once_although_nodes_fail() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn expected_files_count_before_and_after_the_transfer_takes_them() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);

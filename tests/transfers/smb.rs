@@ -22,6 +22,7 @@ fn move_files_to_share(cluster: &Cluster) -> Samba {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn open_file_waits_and_holds_up_no_other() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

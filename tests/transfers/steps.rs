@@ -9,6 +9,7 @@ use crate::support::gnupg::GnuPg;
 use crate::support::{Cluster, concurrent_guard, shared_cluster};
 
 #[test]
+#[ignore = "full: slow"]
 fn files_are_exchanged_with_gnupg() {
     let cluster = shared_cluster();
     let mut outgoing = Fixture::new(&cluster);

@@ -132,6 +132,7 @@ fn folder_archive_extracts_with_unzip_and_python() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn disabling_account_aborts_download_on_other_node() {
     let shared = shared_cluster();
     let cluster = &*shared;
@@ -270,6 +271,7 @@ fn https_sets_hsts_and_rejects_cross_origin_writes() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn large_upload_succeeds_when_credentials_follow_a_401() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

@@ -139,6 +139,7 @@ fn race(statuses: [u16; 2], request: impl Fn(usize) -> Reply + Sync) -> [usize; 
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn download_limit_is_exact_across_nodes() {
     let shared = shared_cluster();
     let site = Site::new(&shared);
@@ -389,6 +390,7 @@ fn creation_follows_the_policy_and_only_the_owner_revokes() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn revocation_ends_a_download_on_another_node() {
     let shared = shared_cluster();
     let site = Site::new(&shared);

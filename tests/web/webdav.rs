@@ -129,6 +129,7 @@ fn litmus_passes_on_one_node() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn litmus_passes_with_requests_spread_across_nodes() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
@@ -139,6 +140,7 @@ fn litmus_passes_with_requests_spread_across_nodes() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn rclone_syncs_tree_over_webdav_on_every_node() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

@@ -113,6 +113,7 @@ fn failures_ban_a_stranger_but_not_the_partner() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn message_of_a_disabled_partner_is_refused_until_it_is_enabled() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);

@@ -259,6 +259,7 @@ fn combinations() -> impl Iterator<Item = (bool, bool, &'static str, bool)> {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn plain_http_is_refused_unless_it_is_allowed() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -320,6 +321,7 @@ fn every_combination_is_sent() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn bouncy_castle_and_openssl_agree() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -347,6 +349,7 @@ fn bouncy_castle_and_openssl_agree() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn repeated_message_gets_the_same_receipt_and_makes_no_file() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -489,6 +492,7 @@ fn file_is_delivered_only_with_a_valid_receipt() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn positive_receipt_is_never_followed_by_a_second_request() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);
@@ -534,6 +538,7 @@ fn receipt_is_accepted_if_encrypted_and_after_a_forged_one() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn files_travel_through_a_gateway_and_an_encrypted_bucket() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::start(1);

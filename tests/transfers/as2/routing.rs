@@ -53,6 +53,7 @@ fn import_partners(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn mixed_folder_and_price_list_reach_each_partner_once_while_a_node_is_killed() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
