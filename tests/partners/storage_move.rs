@@ -236,6 +236,7 @@ fn under_load(cluster: &Cluster, round: usize, node: &AtomicUsize, work: impl Fn
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn encrypted_folder_moves_to_a_bucket_and_nobody_notices() {
     let _guard = concurrent_guard();
     let mut cluster = start_with_partner(1);
@@ -255,7 +256,9 @@ fn encrypted_folder_moves_to_a_bucket_and_nobody_notices() {
     belongings.release_held_file();
     assert_eq!(json_of(&cluster, "storage show files")["spec"]["type"], "s3");
     run(&cluster, "storage show new").assert_failed();
-    let refusal = cluster.api(0).put("/api/v1/storages/files", &old_spec).text();
+    let old_file = json!([{"kind": "storage", "name": "files", "spec": old_spec}]).to_string();
+    let refusal = cluster.cli(0, &["apply", "--file", "-", "--overwrite"], old_file.as_bytes());
+    let refusal = refusal.assert_failed().combined();
     assert!(refusal.contains("those files are out of date"), "{refusal}");
     run(&cluster, "storage check files --wait").assert_ok();
     await_output(&cluster, "events search --type storage-moved", "storage-moved", true);
@@ -345,6 +348,7 @@ fn copies_that_are_damaged_or_outdated_are_made_again() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn move_needs_an_empty_and_unused_target_and_can_be_cancelled() {
     let _guard = concurrent_guard();
     let cluster = start_with_partner(1);

@@ -9,7 +9,7 @@ pub const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
 /// Time for which new records accumulate before they are indexed, unless a search waits for them.
 pub const INDEX_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of new records in one [`INDEX_INTERVAL`] from which the cluster counts as busy, and indexing is postponed.
-pub const BUSY_RECORDS: u64 = 4;
+pub const BUSY_RECORDS: u64 = 100;
 /// CPU time for each core in one [`INDEX_INTERVAL`] from which the node counts as busy.
 pub const BUSY_CPU_TIME: Duration = Duration::from_millis(250);
 /// Maximum time for which indexing is postponed.
