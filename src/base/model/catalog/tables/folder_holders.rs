@@ -29,7 +29,7 @@ impl Row for FolderHolder {
 pub enum HolderOp {
     /// Records the user `id`, unless the name has a holder.
     Record { user: Name, id: ObjectId },
-    /// Leaves the folders of `user`, or of every name, to whoever logs in next.
+    /// Leaves the folders of `user`, or of every name, to the next user who logs in.
     Release { user: Option<Name> },
 }
 
