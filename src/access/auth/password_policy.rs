@@ -24,8 +24,6 @@ use crate::limits::MIN_ADMINISTRATOR_PASSWORD_CHARS;
 const PUNCTUATION_CLASS_SIZE: u32 = 33;
 /// Assumed number of non-ASCII characters.
 const NON_ASCII_CLASS_SIZE: u32 = 100;
-/// Names with fewer characters are not searched for in the password, because they occur in too many by chance.
-const MIN_NAME_CHARS: usize = 3;
 /// Words that attackers try first.
 const WEAK_WORDS: [&str; 33] = [
     "password",
@@ -119,7 +117,8 @@ fn contains_name(password: &str, name: &str) -> bool {
     let password = Zeroizing::new(password.to_lowercase());
     let lower_name = name.to_lowercase();
     password.contains(&lower_name)
-        && (name.chars().count() >= MIN_NAME_CHARS || password.trim_start_matches(&lower_name).is_empty())
+        && (name.chars().count() >= PasswordRules::MIN_NAME_CHARS
+            || password.trim_start_matches(&lower_name).is_empty())
 }
 
 /// Returns the violation message for a reused password.

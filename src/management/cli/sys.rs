@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use argosy_util::crypto::{RandomError, random};
 use argosy_util::error::Explain;
 use tempfile::TempPath;
-use zeroize::Zeroizing;
 
 use crate::error::CliError;
 
@@ -141,16 +140,4 @@ pub fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), SysError
 /// Generates a random request ID, in hexadecimal.
 pub fn new_request_id() -> Result<String, SysError> {
     Ok(hex::encode(random::<16>()?))
-}
-
-/// Generates a password that is easy to copy: 20 letters and digits, about 100 bits of entropy.
-pub fn generate_password() -> Result<Zeroizing<String>, SysError> {
-    const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-    let bytes = Zeroizing::new(random::<20>()?);
-    Ok(Zeroizing::new(
-        bytes
-            .iter()
-            .map(|byte| char::from(ALPHABET[usize::from(byte % 32)]))
-            .collect(),
-    ))
 }

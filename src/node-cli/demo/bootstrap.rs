@@ -7,9 +7,10 @@ use argosy_api::cluster::NewJoinToken;
 use argosy_api::field;
 use argosy_api::kinds::{gateway, host_key};
 use argosy_api::objects::Object;
+use argosy_api::onboarding::generate_password;
 use argosy_cli::sys;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Kind, PasswordRules};
 use argosy_server::config::{self, NodeConfig};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,6 +22,8 @@ use crate::gateway::IDENTITY_FILE;
 
 /// The file in the demo directory that stores the account's password.
 pub const PASSWORD_FILE: &str = "demo-password";
+/// The accounts that have that password.
+const ACCOUNTS: [&str; 4] = ["demo", "erp", "acme", "globex"];
 /// The file in the demo directory that stores the first administrator's token.
 const TOKEN_FILE: &str = "admin-token";
 /// The node whose journal starts with the sample history.
@@ -194,7 +197,8 @@ impl Demo {
         };
         let public = read("demo-key.pub")?;
         let private = zeroize::Zeroizing::new(read("demo-key")?);
-        let password = sys::generate_password()?;
+        let password = generate_password(&PasswordRules::default(), &ACCOUNTS).map_err(sys::SysError::from)?;
+        let password = zeroize::Zeroizing::new(password);
 
         let host_keys = self.objects(1, Kind::HostKey)?;
         let key_names = Vec::from_iter(host_keys.iter().map(|key| &key.name));

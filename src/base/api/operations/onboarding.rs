@@ -1,14 +1,13 @@
 //! The creation of a partner with all that it needs, and the sheet that it is sent.
 
-use argosy_model::catalog::Settings;
+use argosy_model::catalog::PasswordRules;
 use argosy_model::catalog::limits::MAX_KEYS;
 use argosy_model::ids::Name;
-use argosy_util::crypto::fill_random;
+use argosy_util::crypto::{RandomError, fill_random};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Problem;
 use crate::accounts::{EndpointQuery, InvitationOptions, NewInvitation};
 use crate::changes::{Changed, Planned};
 use crate::diagnostics::Unpinned;
@@ -304,13 +303,41 @@ impl PartnerSheet {
     }
 }
 
-/// Returns a random password that satisfies the policy in `settings`.
-pub fn generate_password(settings: &Settings) -> Result<String, Problem> {
-    let policy = &settings.passwords;
+/// Returns a random password that satisfies `policy` for each of `accounts`.
+pub fn generate_password(policy: &PasswordRules, accounts: &[&str]) -> Result<String, RandomError> {
     // The policy estimates somewhat less than the five bits that a character has.
     let length = PASSWORD_CHARS.max(policy.min_length).max(policy.min_entropy / 3);
-    let mut bytes = vec![0; usize::try_from(length).map_err(Problem::internal)?];
-    fill_random(&mut bytes).map_err(Problem::internal)?;
-    let character = |byte: u8| char::from(PASSWORD_ALPHABET[usize::from(byte) % PASSWORD_ALPHABET.len()]);
-    Ok(bytes.into_iter().map(character).collect())
+    let character = |byte: &u8| char::from(PASSWORD_ALPHABET[usize::from(*byte) % PASSWORD_ALPHABET.len()]);
+    let is_checked = |name: &&&str| name.len() >= PasswordRules::MIN_NAME_CHARS;
+    let names = Vec::from_iter(accounts.iter().filter(is_checked).map(|name| name.to_lowercase()));
+
+    // About one password in 1,500 contains a given name of three characters.
+    let mut bytes = vec![0; length as usize];
+    loop {
+        fill_random(&mut bytes)?;
+        let password: String = bytes.iter().map(character).collect();
+        if !names.iter().any(|name| password.contains(name)) {
+            return Ok(password);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generated_password_never_contains_an_account_name() {
+        // One in 17 passwords of this length has one of the names by chance.
+        let policy = PasswordRules {
+            min_length: 1024,
+            ..PasswordRules::default()
+        };
+
+        for _ in 0..500 {
+            let password = generate_password(&policy, &["a", "erp", "SAP"]).unwrap();
+            assert_eq!(password.len(), 1024);
+            assert!(!password.contains("erp") && !password.contains("sap"), "{password}");
+        }
+    }
 }

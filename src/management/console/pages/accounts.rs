@@ -302,7 +302,10 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
             change.verb = "Reset";
             return review::respond(&ctx, &change).await;
         }
-        "generate-password" => Action::set_password(Some(partners::generate_password(&ctx).await?), &ctx.form),
+        "generate-password" => {
+            let settings = partners::settings(&ctx).await?;
+            Action::set_password(Some(partners::generate_password(&settings.spec, &name)?), &ctx.form)
+        }
         _ => Action::parse(&ctx.form)?,
     };
 

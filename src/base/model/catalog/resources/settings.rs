@@ -185,6 +185,9 @@ pub struct PasswordRules {
 }
 
 impl PasswordRules {
+    /// A password may contain a username with fewer characters, because those occur in too many by chance.
+    pub const MIN_NAME_CHARS: usize = 3;
+
     /// States the rules to a person who chooses a password.
     pub fn describe(&self) -> String {
         let mut text = format!("Use at least {} characters, without your username.", self.min_length);

@@ -56,7 +56,10 @@ async fn create(
 ) -> Result<Changed<Onboarded>, Problem> {
     let mut password = None;
     if blueprint.login == Some(LoginMethod::Password) {
-        password = Some(generate_password(&call.node.view().settings())?);
+        let keys = Vec::from_iter(blueprint.created.iter().map(NewObject::key));
+        let names = Vec::from_iter(keys.iter().map(|key| key.name.as_str()));
+        let settings = call.node.view().settings();
+        password = Some(generate_password(&settings.passwords, &names).map_err(Problem::internal)?);
     }
 
     let mut transaction = to_transaction(call, view, &blueprint, password.as_deref())

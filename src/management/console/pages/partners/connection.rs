@@ -1,5 +1,6 @@
 //! The connection sheet of one account, with the password or invitation that it has just been given.
 
+use argosy_api::Problem;
 use argosy_api::accounts::{CreateInvitation, Endpoints, InvitationOptions, ListEndpoints, NewInvitation};
 use argosy_model::catalog::{Account, GrantScope, Operations, SETTINGS_NAME, Settings};
 use argosy_model::endpoints::{Endpoint, Fingerprint};
@@ -27,10 +28,9 @@ pub fn browser_host(ctx: &Context) -> String {
     )
 }
 
-/// Returns a random password that satisfies the cluster's policy.
-pub async fn generate_password(ctx: &Context) -> Result<String> {
-    let settings = settings(ctx).await?;
-    Ok(argosy_api::onboarding::generate_password(&settings.spec)?)
+/// Returns a random password for `account` that satisfies the policy in `settings`.
+pub fn generate_password(settings: &Settings, account: &str) -> Result<String> {
+    Ok(argosy_api::onboarding::generate_password(&settings.passwords, &[account]).map_err(Problem::internal)?)
 }
 
 /// Invites the owner of an account to choose a password.

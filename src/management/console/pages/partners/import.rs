@@ -9,7 +9,7 @@ use argosy_api::field;
 use argosy_api::findings::Finding;
 use argosy_api::kinds::account;
 use argosy_api::objects::GetObject;
-use argosy_api::onboarding::{LoginMethod, generate_password};
+use argosy_api::onboarding::LoginMethod;
 use argosy_api::options::{Consistency, DryRun};
 use argosy_model::catalog::ObjectKey;
 use argosy_util::task::blocking;
@@ -105,8 +105,10 @@ impl Import {
     async fn generate_passwords(&mut self, ctx: &Context) -> Result<()> {
         let settings = settings(ctx).await?;
         for row in self.file.rows.iter().filter(|row| row.needs_login) {
-            self.passwords
-                .insert(row.account.clone(), generate_password(&settings.spec)?);
+            self.passwords.insert(
+                row.account.clone(),
+                super::generate_password(&settings.spec, &row.account)?,
+            );
         }
 
         for object in &mut self.file.objects {
