@@ -6,12 +6,8 @@ use std::time::Duration;
 pub const INDEX_BATCH_RECORDS: usize = 5_000;
 /// Maximum size of the records of one journal that one transaction adds, in bytes.
 pub const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
-/// Time for which new records accumulate before they are indexed, unless a search waits for them.
+/// Time without new records after which they are indexed, unless a search waits for them.
 pub const INDEX_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of new records in one [`INDEX_INTERVAL`] from which the cluster counts as busy, and indexing is postponed.
-pub const BUSY_RECORDS: u64 = 100;
-/// CPU time for each core in one [`INDEX_INTERVAL`] from which the node counts as busy.
-pub const BUSY_CPU_TIME: Duration = Duration::from_millis(250);
 /// Maximum time for which indexing is postponed.
 pub const MAX_POSTPONEMENT: Duration = Duration::from_secs(10);
 /// Number of waiting records that ends a postponement. The index should add them within [`CATCH_UP_TIMEOUT`].
@@ -26,7 +22,7 @@ pub const MAX_SEARCHES: usize = 4;
 /// Maximum number of those for one party.
 pub const MAX_SEARCHES_PER_PARTY: usize = 1;
 /// Time that a search waits for the index to catch up with the journals.
-pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time that a search waits for one of the others to finish.
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a search returns what it has found, with a cursor to continue from.

@@ -5,7 +5,6 @@
 mod database;
 mod follow;
 pub(crate) mod limits;
-mod load;
 mod query;
 pub(crate) mod terms;
 #[cfg(test)]
@@ -149,7 +148,7 @@ impl AuditIndex {
                     self.is_postponed.store(false, Ordering::SeqCst);
                     let collect = async {
                         let _ = timeout(limits::EXPIRY_INTERVAL, changes.changed()).await;
-                        let _ = timeout(limits::MAX_POSTPONEMENT, self.wait_while_busy(load::cpu_time_per_core)).await;
+                        let _ = timeout(limits::MAX_POSTPONEMENT, self.wait_for_pause()).await;
                     };
                     tokio::select! {
                         () = collect => {}
@@ -162,17 +161,16 @@ impl AuditIndex {
         }
     }
 
-    /// Lets records accumulate: for one interval, or while they arrive quickly or the node's cores are in use. Clients then
-    /// have the CPU, and a large transaction costs less for each record.
-    async fn wait_while_busy(&self, mut cpu_time_per_core: impl FnMut() -> Duration) {
-        let mut before = 0;
+    /// Lets records accumulate until none has arrived for one interval. A transaction writes the last pages of every table
+    /// again, so a large one costs much less for each record.
+    async fn wait_for_pause(&self) {
+        let count_waiting = || total_lag(&self.store.journals(), self.positions.borrow().as_ref());
+
+        let mut before = count_waiting();
         loop {
-            let used_before = cpu_time_per_core();
             tokio::time::sleep(limits::INDEX_INTERVAL).await;
-            let used = cpu_time_per_core().saturating_sub(used_before);
-            let waiting = total_lag(&self.store.journals(), self.positions.borrow().as_ref());
-            let is_busy = used >= limits::BUSY_CPU_TIME || waiting >= before + limits::BUSY_RECORDS;
-            if !is_busy || waiting >= limits::MAX_POSTPONED_RECORDS {
+            let waiting = count_waiting();
+            if waiting <= before || waiting >= limits::MAX_POSTPONED_RECORDS {
                 return;
             }
             self.is_postponed.store(true, Ordering::SeqCst);
@@ -261,7 +259,7 @@ impl AuditIndex {
         missing.retain(|missing| concerns(&search.filter, missing));
 
         let index = self.clone();
-        self.read(move |db| {
+        self.read_now(move |db| {
             let page = search.run(db, &index.store, Instant::now() + limits::PAGE_TIME)?;
             let expired_until = index.path.parent().and_then(crate::expired_until);
             Ok(Page {
@@ -407,7 +405,8 @@ impl AuditIndex {
         self.read_now(query).await
     }
 
-    async fn read_now<T: Send + 'static>(
+    /// Like [`read`](Self::read), for a caller that has waited for the index itself.
+    pub(crate) async fn read_now<T: Send + 'static>(
         self: &Arc<Self>,
         query: impl FnOnce(&Connection) -> Result<T, IndexError> + Send + 'static,
     ) -> Result<T, SearchError> {
@@ -444,6 +443,15 @@ impl AuditIndex {
 
         let result = result.map_err(IndexError::from).flatten();
         Ok(result.inspect_err(|error| self.note_failure(error))?)
+    }
+
+    /// Waits briefly for the latest events, and refuses a query that cannot report their absence.
+    pub(crate) async fn check_caught_up(&self) -> Result<(), SearchError> {
+        if self.wait_until_indexed().await.is_empty() {
+            Ok(())
+        } else {
+            Err(SearchError::NotReady)
+        }
     }
 
     /// Waits briefly until the latest events in the journals are indexed, and returns those that are not.

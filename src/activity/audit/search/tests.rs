@@ -466,26 +466,22 @@ fn only_early_expiry_concerns_a_period_without_a_start() {
 }
 
 #[tokio::test]
-async fn load_postpones_indexing_up_to_a_bound() {
+async fn new_records_postpone_indexing_up_to_a_bound() {
     let node = Fixture::new();
-    node.update().await;
-    let is_postponed = || node.index.is_postponed.load(Ordering::SeqCst);
     let append = |count| node.append("a", (0..count).map(|_| (NOW, json!({}))));
-    for (count, cpu_time, expected) in [
-        (limits::BUSY_RECORDS - 1, limits::BUSY_CPU_TIME / 2, false),
-        (limits::MAX_POSTPONED_RECORDS, limits::BUSY_CPU_TIME, false),
-        (limits::BUSY_RECORDS, Duration::ZERO, true),
-        (1, limits::BUSY_CPU_TIME, true),
-    ] {
+
+    for (count, is_postponed) in [(0, false), (limits::MAX_POSTPONED_RECORDS, false), (1, true)] {
         node.update().await;
-        append(count);
-        node.index.is_postponed.store(false, Ordering::SeqCst);
-        let mut reading = Duration::ZERO;
-        node.index
-            .wait_while_busy(|| std::mem::replace(&mut reading, cpu_time))
-            .await;
-        assert_eq!(is_postponed(), expected, "{count}");
+        append(1);
+        let mut waiting = std::pin::pin!(node.index.wait_for_pause());
+        assert!(timeout(Duration::ZERO, &mut waiting).await.is_err());
+        if count > 0 {
+            append(count);
+        }
+        waiting.await;
+        assert_eq!(node.index.is_postponed.load(Ordering::SeqCst), is_postponed, "{count}");
     }
+
     // Every kind of query ends the postponement.
     let query = node.index.latest(crate::tracking::Topic::Login);
     let urgent = node.index.urgent.notified();

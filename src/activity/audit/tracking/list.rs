@@ -257,9 +257,9 @@ impl AuditIndex {
 
     /// Returns the partners that have sent the files `ids`, or any file from which they were made.
     pub(crate) async fn sending_partners(self: &Arc<Self>, ids: Vec<String>) -> Result<Vec<ObjectId>, SearchError> {
-        self.wait_until_indexed().await;
+        self.check_caught_up().await?;
         let complete_since = self.complete_since();
-        let senders = self.read(move |db| FileRow::senders(db, ids)).await?;
+        let senders = self.read_now(move |db| FileRow::senders(db, ids)).await?;
 
         if senders
             .since
@@ -285,7 +285,7 @@ impl AuditIndex {
         };
         self.check_rebuilt_since(tracking.time().unwrap_or(UnixMillis(0)))?;
 
-        self.read(move |db| match FileRow::load(db, &id)? {
+        self.read_now(move |db| match FileRow::load(db, &id)? {
             Some(row) if viewer.may_see(&row) => row.describe(db, &id, &viewer),
             _ => Ok(None),
         })

@@ -369,10 +369,7 @@ impl Tracker for FileTracker {
         let _ = self.node.journal.wait_until(Stage::Synced).await;
 
         // A transfer would take a delivery that is not indexed yet for one that has not happened, and repeat it.
-        if !self.index.wait_until_indexed().await.is_empty() {
-            let caught_up = self.index.catch_up_since(UnixMillis(i64::MAX));
-            timeout(INDEX_TIMEOUT, caught_up).await.or(Err(NotIndexed))?;
-        }
+        self.index.check_caught_up().await.or(Err(NotIndexed))?;
         poll_index(|| async { self.index.file(Viewer::Cluster, id).await.or(Err(NotIndexed)) }).await
     }
 
