@@ -35,12 +35,6 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
         return None;
     }
 
-    let root_path = &mounted.storage.settings().root;
-    let root = Root::open_cached(root_path, &context.posix.data_dirs)?;
-    if !context.posix.roots.is_verified(&root, root_path) {
-        return None;
-    }
-
     let uploads = &context.posix.uploads;
     let own_upload = uploads.get(context.caller.client, &mounted.storage.name, &rel);
     if own_upload.is_some() {
@@ -52,8 +46,10 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     } else {
         REFERENCE | OFlags::NOFOLLOW
     };
+    let root_path = &mounted.storage.settings().root;
+    let root = Root::open_cached(root_path, &context.posix.data_dirs)?;
     let stat = root.stat_cached(&rel, flags).ok()?;
-    if stat.metadata.attributes.file_type == FileType::Link {
+    if stat.metadata.attributes.file_type == FileType::Link || !context.posix.roots.is_verified(&root, root_path) {
         return None;
     }
 

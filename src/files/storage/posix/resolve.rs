@@ -153,23 +153,24 @@ impl OpContext {
 
         let mut real = walk();
         let missing = match &real {
-            Ok(real) => real.stat.is_none(),
+            Ok(real) => real.entry.stat.is_none(),
             Err(error) => *error == StorageError::NotFound,
         };
 
-        // Most operations on a free name need its folder, which also shows that the mount's folder exists.
-        let parent = real.as_ref().ok().filter(|real| missing && !real.below.is_empty());
-        let parent = parent.and_then(|real| root.open_folder(&join(mounted.folder_rel(), split(&real.below).0)).ok());
+        // A parent within the mount shows that the mount's folder exists.
+        let has_parent = real
+            .as_ref()
+            .is_ok_and(|real| !real.below.is_empty() && real.entry.parent.is_some());
         let mount_folder_exists = |root: &Root| matches!(root.lstat(mounted.folder_rel()), Ok(Some(_)));
         let may_create = !mounted.folder.is_root() && !mounted.storage.spec.read_only;
-        if missing && may_create && parent.is_none() && !mount_folder_exists(&root) {
+        if missing && may_create && !has_parent && !mount_folder_exists(&root) {
             root.create_folder_all(mounted.folder_rel(), MOUNT_FOLDER_MODE, |folder| {
                 self.sync_folder(&mounted.storage, folder)
             })?;
             real = walk();
         }
 
-        let RealPath { below, stat } = real?;
+        let RealPath { below, entry } = real?;
         let path = if below == mounted.path_in_mount() {
             mounted.path.clone()
         } else {
@@ -177,8 +178,8 @@ impl OpContext {
         };
         let rel = join(mounted.folder_rel(), &below);
         Ok(ResolvedPath {
-            parent_fd: parent.map_or_else(OnceCell::new, OnceCell::from),
-            ..ResolvedPath::new(root, mounted, rel, path, stat)
+            parent_fd: entry.parent.map_or_else(OnceCell::new, OnceCell::from),
+            ..ResolvedPath::new(root, mounted, rel, path, entry.stat)
         })
     }
 

@@ -18,7 +18,7 @@ use rustix::io::Errno;
 
 use super::os::{self, REFERENCE, Resolve};
 use crate::StorageError;
-use crate::names::{DATA_DIR_MARKER, is_data_dir_marker};
+use crate::names::{DATA_DIR_MARKER, is_data_dir_marker, join, split};
 
 /// Time for which the folders above a root are not searched for the marker again. That takes a system call for each.
 const ANCESTOR_INTERVAL: Duration = Duration::from_secs(1);
@@ -116,38 +116,36 @@ fn overlap_error(root: &Path, dir: &Path) -> StorageError {
     ))
 }
 
-/// Fails with `EACCES` if `rel` is or passes through a folder below `root` that has the marker. The marker's name is
-/// refused too, because a client could otherwise make a folder unusable.
-pub(super) fn check_path(root: &OwnedFd, rel: &[u8], resolve: Resolve) -> Result<(), Errno> {
-    let names = || {
-        rel.split(|byte| *byte == b'/')
-            .filter(|name| !matches!(*name, b"" | b"."))
-    };
-    if names().any(is_data_dir_marker) {
+/// Opens the parent of `rel` one folder at a time. Returns `None` if that is `root`, or is not reached without a link.
+///
+/// Fails with `EACCES` if a folder on the way has the marker. The marker's name is refused too, because a client could
+/// otherwise make a folder unusable.
+pub(super) fn open_parent(root: &OwnedFd, rel: &[u8], resolve: Resolve) -> Result<Option<OwnedFd>, Errno> {
+    if rel.split(|byte| *byte == b'/').any(is_data_dir_marker) {
         return Err(Errno::ACCESS);
     }
 
-    let flags = REFERENCE | OFlags::DIRECTORY;
+    let names = split(rel).0.split(|byte| *byte == b'/');
     let mut current: Option<OwnedFd> = None;
-    for name in names() {
+    for name in names.filter(|name| !matches!(*name, b"" | b".")) {
         let parent = current.as_ref().unwrap_or(root);
-        let folder = match os::open_beneath(parent, name, flags, Mode::empty(), resolve) {
+        let folder = match os::open_beneath(parent, name, REFERENCE | OFlags::DIRECTORY, Mode::empty(), resolve) {
             Ok(folder) => folder,
-            // No further folder is opened. The target of a link is checked when the link has been resolved.
-            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => break,
+            // The target of a link is checked when the link has been resolved.
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(None),
             Err(errno) => return Err(errno),
         };
 
-        check_folder(&folder, resolve)?;
+        check_folder(&folder, b"", resolve)?;
         current = Some(folder);
     }
 
-    Ok(())
+    Ok(current)
 }
 
-/// Fails with `EACCES` if `folder` has the marker.
-pub(super) fn check_folder(folder: &OwnedFd, resolve: Resolve) -> Result<(), Errno> {
-    match os::stat_beneath(folder, DATA_DIR_MARKER.as_bytes(), resolve) {
+/// Fails with `EACCES` if the folder `rel` beneath `start` has the marker.
+pub(super) fn check_folder(start: &OwnedFd, rel: &[u8], resolve: Resolve) -> Result<(), Errno> {
+    match os::stat_beneath(start, &join(rel, DATA_DIR_MARKER.as_bytes()), resolve) {
         Ok(_) => Err(Errno::ACCESS),
         // In a folder that the node cannot search, nothing else can be opened either.
         Err(Errno::NOENT | Errno::ACCESS) => Ok(()),

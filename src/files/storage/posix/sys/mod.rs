@@ -70,6 +70,15 @@ pub(super) struct StatHandle {
     pub(super) metadata: Metadata,
 }
 
+/// The result of looking up a path.
+#[derive(Default)]
+pub(super) struct Entry {
+    /// The parent folder, if the lookup has opened it.
+    pub(super) parent: Option<OwnedFd>,
+    /// `None` if the entry or one of its ancestors does not exist.
+    pub(super) stat: Option<StatHandle>,
+}
+
 /// What is known about a file or folder.
 #[derive(Clone)]
 pub(super) struct Metadata {
@@ -142,18 +151,36 @@ impl Root {
 
     /// Opens `rel` with `flags` and stats it, failing if that would need I/O.
     pub(super) fn stat_cached(&self, rel: &[u8], flags: OFlags) -> Result<StatHandle, Errno> {
-        let resolve = Resolve::Cached;
+        // This comes first, because it fails for the name of each new upload.
+        let target: &[u8] = if rel.is_empty() { b"." } else { rel };
+        let fd = os::open_beneath(&self.fd, target, flags, Mode::empty(), Resolve::Cached)?;
+        let metadata = fstat(&fd)?;
 
         // tmpfs never blocks, and does not cache that a name is missing.
         let is_in_memory = self.fs_kind == Some(FsKind::InMemory);
-        let marker_resolve = if is_in_memory { self.resolve } else { resolve };
-        data_dirs::check_folder(&self.fd, marker_resolve)?;
-        data_dirs::check_path(&self.fd, rel, marker_resolve)?;
+        let resolve = if is_in_memory { self.resolve } else { Resolve::Cached };
+        data_dirs::check_folder(&self.fd, b"", resolve)?;
+        let parent = data_dirs::open_parent(&self.fd, rel, resolve)?;
+        self.check_entry(parent.as_ref(), rel, &metadata, resolve)?;
 
-        let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
-        let fd = os::open_beneath(&self.fd, rel, flags, Mode::empty(), resolve)?;
-        let metadata = fstat(&fd)?;
         Ok(StatHandle { fd: Some(fd), metadata })
+    }
+
+    /// Fails if the entry that was `found` at `rel` is a node's data directory. `parent` is its folder, if that is open.
+    fn check_entry(
+        &self,
+        parent: Option<&OwnedFd>,
+        rel: &[u8],
+        found: &Metadata,
+        resolve: Resolve,
+    ) -> Result<(), Errno> {
+        if found.attributes.file_type != FileType::Folder || rel.is_empty() {
+            return Ok(());
+        }
+        match parent {
+            Some(parent) => data_dirs::check_folder(parent, split(rel).1, resolve),
+            None => data_dirs::check_folder(&self.fd, rel, resolve),
+        }
     }
 
     /// Opens `rel` beneath the root without following symbolic links. `rel` has no leading `/` and is empty for the
@@ -175,18 +202,33 @@ impl Root {
     }
 
     /// Stats `rel` without following a final symbolic link. Returns `None` if it does not exist.
+    pub(super) fn lstat(&self, rel: &[u8]) -> Result<Option<StatHandle>, Errno> {
+        Ok(self.look_up(rel)?.stat)
+    }
+
+    /// Like [`lstat`](Self::lstat), and keeps the parent folder open.
     ///
     /// Every path of a client is looked up here or in [`stat_cached`](Self::stat_cached) before it is used, and both
     /// refuse a node's data directory.
-    pub(super) fn lstat(&self, rel: &[u8]) -> Result<Option<StatHandle>, Errno> {
-        let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
+    pub(super) fn look_up(&self, rel: &[u8]) -> Result<Entry, Errno> {
+        let target: &[u8] = if rel.is_empty() { b"." } else { rel };
+        let attempt = || {
+            let parent = data_dirs::open_parent(&self.fd, rel, self.resolve)?;
+            let stat = match os::stat_beneath(&self.fd, target, self.resolve) {
+                Err(Errno::NOENT) => return Ok(Entry { parent, stat: None }),
+                found => found?,
+            };
+
+            self.check_entry(parent.as_ref(), rel, &stat.metadata, self.resolve)?;
+            let stat = Some(stat);
+            Ok(Entry { parent, stat })
+        };
+
         for _ in 0..MAX_ATTEMPTS {
-            let checked = data_dirs::check_path(&self.fd, rel, self.resolve);
-            match checked.and_then(|()| os::stat_beneath(&self.fd, rel, self.resolve)) {
-                // Another node has replaced or removed the entry between the two calls.
+            match attempt() {
+                // Another node has replaced or removed the entry between two calls.
                 Err(Errno::STALE) => {}
-                Err(Errno::NOENT) => return Ok(None),
-                found => return found.map(Some),
+                result => return result,
             }
         }
         Err(Errno::STALE)

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use rustix::io::Errno;
 
-use super::{Root, StatHandle, map_errno};
+use super::{Entry, Root, StatHandle, map_errno};
 use crate::limits::MAX_SYMLINKS;
 use crate::names::{is_staging, join};
 use crate::{FileType, StorageError};
@@ -15,8 +15,15 @@ use crate::{FileType, StorageError};
 pub(crate) struct RealPath {
     /// Path relative to the mount's folder, without a leading `/`.
     pub(crate) below: Vec<u8>,
-    /// The entry at the path. `None` if it or one of its ancestors does not exist.
-    pub(crate) stat: Option<StatHandle>,
+    /// What is at the path.
+    pub(in crate::posix) entry: Entry,
+}
+
+impl RealPath {
+    fn missing(below: Vec<u8>) -> Self {
+        let entry = Entry::default();
+        Self { below, entry }
+    }
 }
 
 /// Returns whether the caller is forbidden to stat a path, given relative to the mount's folder.
@@ -32,11 +39,12 @@ pub(crate) fn real_path(
     follow: bool,
     is_hidden: IsHidden<'_>,
 ) -> Result<RealPath, StorageError> {
-    match root.lstat(&join(folder, below)) {
-        Ok(Some(stat)) if follow && stat.metadata.attributes.file_type == FileType::Link => {}
-        Ok(stat) => {
+    let is_link = |stat: &StatHandle| stat.metadata.attributes.file_type == FileType::Link;
+    match root.look_up(&join(folder, below)) {
+        Ok(entry) if follow && entry.stat.as_ref().is_some_and(is_link) => {}
+        Ok(entry) => {
             let below = below.to_vec();
-            return Ok(RealPath { below, stat });
+            return Ok(RealPath { below, entry });
         }
         Err(Errno::LOOP) => {}
         Err(errno) => return Err(map_errno("looking up the path", errno)),
@@ -63,7 +71,7 @@ fn walk(
                 // Entering a hidden folder and leaving it again would reveal that it exists.
                 let below = real.join(&b'/');
                 if real.len() > before_link && is_hidden(&below) {
-                    return Ok(RealPath { below, stat: None });
+                    return Ok(RealPath::missing(below));
                 }
                 if real.pop().is_none() {
                     return Err(StorageError::OutOfMount);
@@ -82,7 +90,7 @@ fn walk(
                 real.extend(rest.into_iter().take_while(|part| part.as_slice() != b".."));
                 let below = real.join(&b'/');
                 if is_hidden(&below) {
-                    return Ok(RealPath { below, stat: None });
+                    return Ok(RealPath::missing(below));
                 }
                 return Err(failed.map_or_else(
                     |errno| map_errno("looking up the path", errno),
@@ -109,10 +117,10 @@ fn walk(
     }
 
     let below = real.join(&b'/');
-    let stat = root
-        .lstat(&join(folder, &below))
+    let entry = root
+        .look_up(&join(folder, &below))
         .map_err(|errno| map_errno("looking up the path", errno))?;
-    Ok(RealPath { below, stat })
+    Ok(RealPath { below, entry })
 }
 
 fn components(path: &[u8]) -> impl DoubleEndedIterator<Item = Vec<u8>> {
