@@ -1,7 +1,7 @@
 # Runs `argosy demo` in a container, for Windows and as an alternative on macOS. See docs/getting-started/demo.md.
 #
 #   docker compose up                 builds and starts the demo, and prints its links
-#   docker compose exec demo bash     opens a shell for the printed commands
+#   docker compose exec demo bash     opens a shell for the commands in commands.txt
 #   docker compose down --volumes     deletes the cluster and its files
 
 name: argosy-demo

@@ -107,6 +107,13 @@ fn demo_serves_three_nodes_and_survives_restart() {
 
     let first_log = temp.path().join("first.log");
     let mut demo = start(demo_command(&dir, offset), &first_log);
+    let output = std::fs::read_to_string(&first_log).unwrap();
+    assert!(
+        output.contains("the stuck order") && output.lines().count() <= 20,
+        "{output}"
+    );
+    let globex = run_on_first_node(&dir, "partner show globex").combined();
+    assert!(globex.contains("No transfer takes Order.csv"), "{globex}");
     sftp(&dir, 2, SFTP_PORT + offset, &format!("put {} file\n", upload.display())).assert_ok();
     eventually("the sample history", limits::LINE, || {
         let mut list = argosy();
@@ -137,11 +144,9 @@ fn demo_serves_three_nodes_and_survives_restart() {
     let second_log = temp.path().join("second.log");
     let mut demo = start(restart, &second_log);
     let output = std::fs::read_to_string(&second_log).unwrap();
-    let address = format!("sftp://127.0.0.1:{new_port}");
-    assert!(
-        output.contains("Starting the cluster") && output.contains(&address),
-        "{output}"
-    );
+    assert!(output.contains("Starting the cluster"), "{output}");
+    let commands = std::fs::read_to_string(dir.join("commands.txt")).unwrap();
+    assert!(commands.contains(&format!("sftp://127.0.0.1:{new_port}")), "{commands}");
     let download = temp.path().join("back");
     sftp(&dir, 3, new_port, &format!("get file {}\n", download.display())).assert_ok();
     assert_eq!(std::fs::read(download).unwrap(), b"survives a restart");
@@ -267,7 +272,9 @@ fn printed_commands_work_and_ctrl_c_cleans_up() {
     let output = std::fs::read_to_string(&log).unwrap();
     // Stop the demo gracefully even if a step fails. Killing it would orphan its nodes.
     let outcome = std::panic::catch_unwind(|| {
-        let (_, instructions) = output.split_once("\n  cd ").unwrap();
+        let file = output.split_whitespace().find(|word| word.ends_with("/commands.txt"));
+        let text = std::fs::read_to_string(file.unwrap()).unwrap();
+        let (_, instructions) = text.split_once("\n  cd ").unwrap();
         let dir = PathBuf::from(instructions.lines().next().unwrap());
         let commands: Vec<_> = instructions
             .lines()

@@ -67,11 +67,13 @@ def start():
 
 
 def check_links(output):
+    output += (VOLUME / "commands.txt").read_text()
+
     def link(label):
         return re.search(rf"{label}.*?\s(\w+://\S+)", output, re.S)[1]
 
     assert "docker compose exec demo bash" in output
-    assert "Sign in" in curl("--cacert", "node-1/cluster/ca.crt", link("admin console"))
+    assert "Sign in" in curl("--cacert", "node-1/cluster/ca.crt", link("Console"))
     assert curl(link("WebDAV") + "file") == CONTENT
     assert curl(link("Plain HTTP") + "dav/file") == CONTENT
     assert curl("--insecure", link("SFTP") + "/file") == CONTENT

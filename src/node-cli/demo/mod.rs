@@ -16,11 +16,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use argosy_api::field;
 use argosy_api::kinds::Shown;
 use argosy_api::objects::Object;
+use argosy_api::partners::PartnerStatus;
 use argosy_cli::sys::{self, SysError};
 use argosy_model::catalog::{Certificate, Kind, Service};
 use argosy_server::config::{ConfigError, NodeConfig};
@@ -55,8 +56,9 @@ const INSTRUCTIONS: &str = include_str!("instructions.txt");
 /// What the instructions say about a build with Cargo's `dev` profile.
 const BUILD_NOTE: &str =
     "This build is mostly unoptimized, and not for benchmarks. For full speed, use `cargo run --release -- demo`.";
-/// The client settings that keep the commands in [`INSTRUCTIONS`] short, by file name.
+/// The commands to try, and the client settings that keep them short, by file name.
 const CLIENT_FILES: &[(&str, &str)] = &[
+    ("commands.txt", include_str!("commands.txt")),
     (
         "curlrc",
         "cacert = cert.pem\nuser = demo:{{password}}\nfail\nno-progress-meter\n",
@@ -66,6 +68,8 @@ const CLIENT_FILES: &[(&str, &str)] = &[
 ];
 /// The file that exists in the directory of a cluster with [`Layout::OwnPorts`].
 const OWN_PORTS_FILE: &str = ".own-ports";
+/// The sample file that no transfer takes, in the demo directory.
+const STUCK_ORDER: &str = "files/partners/globex/inbox/Order.csv";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why the demo failed.
@@ -325,8 +329,8 @@ impl Demo {
         self.create_objects()?;
         self.start_gateway()?;
 
-        self.check_interrupted()?;
-        self.print_instructions()?;
+        let is_stuck = self.wait_for_stuck_order()?;
+        self.print_instructions(is_stuck)?;
 
         while !self.is_shutting_down() {
             self.report_exited_nodes();
@@ -336,8 +340,30 @@ impl Demo {
         Ok(())
     }
 
+    /// Waits until Globex has its alert, which the console would otherwise lack at first. Returns whether it has one.
+    fn wait_for_stuck_order(&self) -> Result<bool, DemoError> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+
+        while self.dir.join(STUCK_ORDER).exists() && Instant::now() < deadline {
+            self.check_interrupted()?;
+            let Ok(partner) = self.run_client(1, &["partner", "show", "globex"], None) else {
+                break;
+            };
+            if !PartnerStatus::deserialize(&partner[field!(Object, status)])?
+                .alerts
+                .is_empty()
+            {
+                return Ok(true);
+            }
+            std::thread::sleep(5 * POLL_INTERVAL);
+        }
+
+        self.check_interrupted()?;
+        Ok(false)
+    }
+
     /// Writes the files that the instructions refer to, then prints the instructions.
-    fn print_instructions(&self) -> Result<(), DemoError> {
+    fn print_instructions(&self, has_stuck_order: bool) -> Result<(), DemoError> {
         let password = std::fs::read_to_string(self.dir.join(bootstrap::PASSWORD_FILE)).unwrap_or_default();
         let link = self.run_client(1, &["console"], None)?;
         let gateway = self.address(GATEWAY, 0).ip();
@@ -348,6 +374,7 @@ impl Demo {
             ("admin", Some(self.address(1, ADMIN_PORT).port().to_string())),
             ("password", Some(password.trim().to_owned())),
             ("build-note", cfg!(debug_assertions).then(|| BUILD_NOTE.to_owned())),
+            ("stuck-order", has_stuck_order.then(String::new)),
             ("own-ports", has_own_ports.then(String::new)),
             ("own-addresses", (!has_own_ports).then(String::new)),
             ("gateway", self.pid(GATEWAY).map(|_| gateway.to_string())),
