@@ -12,6 +12,7 @@ mod index;
 pub mod limits;
 mod monitor;
 pub mod nemeses;
+pub mod people;
 pub mod power;
 mod records;
 mod recovery;

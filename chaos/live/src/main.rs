@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use argosy_chaos::RunVerdict;
+use argosy_chaos::invariants::Violation;
 use argosy_chaos::output::{EXIT_CODES, OverallResult, print_findings};
 use argosy_chaos_live::storage::{self, StorageFault};
 use argosy_chaos_live::{self as live, Nemesis, power};
@@ -34,6 +35,9 @@ enum Mode {
     /// Kill, pause and isolate the real node that runs a transfer
     #[command(after_help = EXIT_CODES)]
     Transfers(TransfersArgs),
+    /// Let people cancel, repeat, rename, delete, resend and undo while nodes fail, and account for every file
+    #[command(after_help = EXIT_CODES)]
+    People(PeopleArgs),
     /// Fill, break and unmount the disks of a storage, or set a clock fast, and read back every file (requires root)
     #[command(after_help = EXIT_CODES)]
     Storage(StorageArgs),
@@ -63,6 +67,25 @@ struct TransfersArgs {
     /// Number of faults
     #[arg(long, default_value_t = 20)]
     faults: usize,
+    /// Path of the binary under test
+    #[arg(long, default_value = "target/debug/argosy")]
+    program: PathBuf,
+    /// Output directory for data and logs
+    #[arg(long, default_value = "target/chaos")]
+    folder: PathBuf,
+}
+
+#[derive(clap::Args)]
+struct PeopleArgs {
+    /// Store the files in a bucket; `tests/run` installs the servers
+    #[arg(long, value_enum)]
+    bucket: Option<live::bucket::Store>,
+    /// Number of faults
+    #[arg(long, default_value_t = 6)]
+    faults: usize,
+    /// Seed of the people's choices
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
     /// Path of the binary under test
     #[arg(long, default_value = "target/debug/argosy")]
     program: PathBuf,
@@ -147,6 +170,10 @@ fn main() -> ExitCode {
             eprintln!("the transfer scenario could not be run: {error}");
             OverallResult::NotRun
         }),
+        Mode::People(options) => run_people(&options).unwrap_or_else(|error| {
+            eprintln!("the scenario with people could not be run: {error}");
+            OverallResult::NotRun
+        }),
         Mode::Storage(options) => run_storage(&options),
     };
     ExitCode::from(overall.exit_code())
@@ -156,13 +183,31 @@ fn run_transfers(options: &TransfersArgs) -> Result<OverallResult, HarnessError>
     let folder = recreate_dir(&options.folder.join("transfers"))?;
     let report = live::transfers::run(&absolute(&options.program)?, &folder, options.faults, options.bucket)?;
     println!("{report}");
-    print_findings(&report.violations, &[]);
-    if !report.violations.is_empty() {
+    Ok(conclude(&report.violations, &folder))
+}
+
+fn run_people(options: &PeopleArgs) -> Result<OverallResult, HarnessError> {
+    let folder = recreate_dir(&options.folder.join("people"))?;
+    let report = live::people::run(&live::people::RunOptions {
+        program: &absolute(&options.program)?,
+        folder: &folder,
+        faults: options.faults,
+        seed: options.seed,
+        bucket: options.bucket,
+    })?;
+    println!("{report}");
+    Ok(conclude(&report.violations, &folder))
+}
+
+/// Prints the violations of a run, or removes its data in `folder` if there are none.
+fn conclude(violations: &[Violation], folder: &Path) -> OverallResult {
+    print_findings(violations, &[]);
+    if !violations.is_empty() {
         println!("  files and logs: {}", folder.display());
-        return Ok(OverallResult::Violated);
+        return OverallResult::Violated;
     }
-    remove_run_data(&folder);
-    Ok(OverallResult::Passed)
+    remove_run_data(folder);
+    OverallResult::Passed
 }
 
 fn run_storage(options: &StorageArgs) -> OverallResult {

@@ -261,6 +261,19 @@ pub(super) fn owner(cluster: &Cluster, transfer: &str, via: usize) -> Option<usi
     cluster.nodes.iter().position(|node| job["node"] == node.name)
 }
 
+/// Kills, pauses or isolates the node `index`.
+pub(super) fn inject(cluster: &Cluster, kind: OwnerFault, index: usize) -> Result<ActiveFault, HarnessError> {
+    match kind {
+        OwnerFault::Kill => Ok(nemesis::kill(cluster, vec![index])),
+        OwnerFault::Pause => Ok(nemesis::pause(cluster, index)),
+        OwnerFault::Partition => {
+            let mut fault = ActiveFault::default();
+            links::partition_leader(Nemesis::PartitionLeader, cluster, index, &mut fault)?;
+            Ok(fault)
+        }
+    }
+}
+
 /// Why the faults ended early.
 enum Abort {
     Violation(Violation),
@@ -292,15 +305,7 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
 
         workload.await_receipts(1 + rng.below(names))?;
         let started = Instant::now();
-        let mut fault = ActiveFault::default();
-        match kind {
-            OwnerFault::Kill => fault = nemesis::kill(cluster, vec![index]),
-            OwnerFault::Pause => fault = nemesis::pause(cluster, index),
-            OwnerFault::Partition => {
-                links::partition_leader(Nemesis::PartitionLeader, cluster, index, &mut fault)
-                    .map_err(Abort::Harness)?;
-            }
-        }
+        let mut fault = inject(cluster, kind, index).map_err(Abort::Harness)?;
 
         std::thread::sleep(Duration::from_secs(1));
         report.interruptions += usize::from(workload.has_published_source());

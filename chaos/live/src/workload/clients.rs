@@ -397,7 +397,8 @@ fn spawn(mut command: Command, input: &str) -> Result<Child, HarnessError> {
     Ok(child)
 }
 
-fn wait_for_exit(mut child: Child) -> Result<(), HarnessError> {
+/// Waits for a client, and returns its error output if it fails.
+pub fn wait_for_exit(mut child: Child) -> Result<(), HarnessError> {
     let deadline = Instant::now() + CLIENT_TIMEOUT;
     loop {
         match child.try_wait() {
