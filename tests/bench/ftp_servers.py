@@ -13,7 +13,7 @@ import sys
 
 from servers import ADMIN_PORT, ARGOSY, ARGOSY_HOST, PEER_PORT, tree_cpu_seconds, pss_bytes, run, wait_until
 
-ADDRESSES = {"argosy": ARGOSY_HOST, "vsftpd": "127.0.7.3", "ProFTPD": "127.0.7.4", "nginx": "127.0.7.5"}
+ADDRESSES = {"argosy": ARGOSY_HOST, "vsftpd": "127.0.7.3", "ProFTPD": "127.0.7.4", "nginx": "127.0.7.5", "SFTPGo": "127.0.7.6"}
 FTPS_PORT, FTP_PORT, IMPLICIT_PORT = 7621, 7622, 7623
 USER, PASSWORD = "bench", "a password for measurements only"
 # An unprivileged user whose home directory exists, because vsftpd first changes into it.

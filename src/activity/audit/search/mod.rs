@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use argosy_events::filter::Filter;
 use argosy_events::metrics::{Counter, Metrics};

@@ -1,5 +1,7 @@
 //! Tests of the index and of searches, on real journals.
 
+use std::time::Duration;
+
 use argosy_events::filter::{Filter, FilterError};
 use argosy_events::tracking::Tracking;
 use argosy_events::{Journal, JournalId, Record};
