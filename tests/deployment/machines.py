@@ -120,6 +120,8 @@ class Machine:
             folder.mkdir(parents=True)
         layers = f"lowerdir={self.site.image},upperdir={self.changes},workdir={self.folder}/work"
         run("mount", "-t", "overlay", "-o", layers, "overlay", self.root)
+        # Ansible would copy the attributes of a file in the lower layer to its backup, and tmpfs has none.
+        (self.root / "usr/bin/lsattr").unlink(missing_ok=True)
         run("chroot", self.root, "useradd", "--create-home", "--password", "*", "deploy")
         (self.root / "home/deploy/.ssh").mkdir()
         shutil.copy(f"{self.site.key}.pub", self.root / "home/deploy/.ssh/authorized_keys")

@@ -328,7 +328,7 @@ fn server_is_taken_over_partner_by_partner_while_scripts_run() {
             current.store(index, Ordering::Relaxed);
             run(&cluster, &format!("partner move {name} --to files")).assert_ok();
         }
-        run(&cluster, "partner move p29 --to old").assert_ok();
+        run(&cluster, "partner move p29 --to old --adopt-files").assert_ok();
         assert!(server.home().join("p29/download/waiting.csv").exists());
         run(&cluster, "partner move p29 --to files").assert_ok();
 

@@ -153,7 +153,7 @@ impl Scene<'_> {
         std::thread::sleep(Duration::from_secs(3));
 
         let history = persist(|| self.command(node, "history --kind partner"))?;
-        let revision = history["entries"][0]["revision"].as_u64();
+        let revision = history[0]["revision"].as_u64();
         let revision = revision.ok_or("the history lacks the deletion")?;
 
         let undo = format!("history undo {revision} --revive partner/{DELETED_PARTNER} --yes");
