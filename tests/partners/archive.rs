@@ -279,3 +279,26 @@ fn archive_gives_way_to_uploads_with_an_alert() {
 
     await_output(&cluster, "alert list --cause evicted", "archive", true);
 }
+
+#[test]
+fn waiting_resend_outlasts_a_new_version_of_its_archived_copy() {
+    let _guard = concurrent_guard();
+    let cluster = start_with(&["acme"]);
+    upload(&cluster, "acme", "inbox/order.csv", "order");
+    assert_eq!(collect(&cluster, "erp", "acme/inbox/order.csv"), "order");
+    await_archived(&cluster, "--was delivered", &["order.csv delivered"]);
+    let archived = &json_of(&cluster, "file archived --was delivered")["files"][0];
+    let id = archived["tracking_id"].as_str().unwrap();
+
+    run(&cluster, "transfer set acme-in --require-release true --wait").assert_ok();
+    run(&cluster, &format!("file resend {id}")).assert_ok();
+    await_output(&cluster, "transfer status acme-in -o json", "\"held\": 1", true);
+
+    // A bucket copies the file when the deletion of its partner is undone.
+    let stored = cluster.path(&format!("files{}", archived["location"]["path"].as_str().unwrap()));
+    fs::copy(&stored, cluster.path("files/copy")).unwrap();
+    fs::rename(cluster.path("files/copy"), &stored).unwrap();
+
+    Administrator::create(&cluster, "ann", "--role operator").run(&format!("file release {id}"));
+    assert_eq!(collect(&cluster, "erp", "acme/inbox/order.csv"), "order");
+}

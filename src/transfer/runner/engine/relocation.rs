@@ -1,14 +1,19 @@
 //! Notices that the files of a source have been copied to another folder or bucket, where they have other versions.
 
+use argosy_delivery::Record;
+use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::archive::ArchiveEntry;
 use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::short_hash;
-use argosy_vfs::Endpoint;
+use argosy_vfs::{Endpoint, FileVersion};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::TransferRun;
 use super::config::Config;
 use super::ledger::FileDetails;
+use crate::endpoint::identity::file_attributes;
+use crate::endpoint::{Handle, decode_version, encode_version};
 use crate::schedule::{JobState, StateError};
 
 /// Starts the key of the location of each storage that has been the source.
@@ -41,6 +46,28 @@ impl TransferRun {
         };
         self.ledger.store(&key, json!(Location { hash, relocated_at })).await?;
         Ok(relocated_at)
+    }
+
+    /// Gives a resend that has delivered nothing the present version of its copy in the archive.
+    ///
+    /// Such a copy never changes. But a bucket gives it another version when its partner is deleted and brought back.
+    pub(super) async fn follow_archived_copy(
+        &self,
+        endpoint: &Endpoint,
+        file: &FileDetails,
+        record: &mut Record<Handle>,
+    ) {
+        let location = StoragePath::new(&file.storage, &file.path);
+        if record.has_progress() || ArchiveEntry::parse(&(self.node.views)(), &location).is_none() {
+            return;
+        }
+
+        // The attempt reports a copy that is missing or cannot be read.
+        if let Ok(Some(found)) = file_attributes(endpoint, &file.path).await
+            && decode_version(&record.version).is_some_and(|recorded| recorded.size == found.size)
+        {
+            record.version = encode_version(FileVersion::of(&found));
+        }
     }
 }
 

@@ -164,7 +164,11 @@ impl<'a> Task<'a> {
             return Ok(None);
         }
 
-        let Some(FileRow { file: details, record }) = self.run.ledger.file(self.key).await? else {
+        let Some(FileRow {
+            file: details,
+            mut record,
+        }) = self.run.ledger.file(self.key).await?
+        else {
             return Err("the record of a file is missing; another node may have taken over".into());
         };
 
@@ -176,6 +180,13 @@ impl<'a> Task<'a> {
             self.run.endpoints.release_names(&record);
             return Ok(None);
         };
+
+        if details.resend.is_some() {
+            self.run
+                .follow_archived_copy(&endpoint, &details, &mut record)
+                .boxed()
+                .await;
+        }
 
         let version = decode_version(&record.version).unwrap_or(NO_VERSION);
         let path = details
