@@ -91,8 +91,10 @@ impl Scene<'_> {
     fn inject_faults(&self, count: usize, rng: &mut SimRng, report: &mut Report) -> Result<(), HarnessError> {
         for (round, kind) in OwnerFault::ALL.into_iter().cycle().take(count).enumerate() {
             std::thread::sleep(CALM_TIME);
-            let delivering = owner(self.cluster, "acme-in", 0).filter(|_| round % 2 == 0);
-            let node = delivering.unwrap_or_else(|| random_node(rng));
+            let node = match owner(self.cluster, "acme-in", 0) {
+                Some(delivering) if round % 2 == 0 => delivering,
+                _ => random_node(rng),
+            };
 
             println!("  {kind:?} {}", self.cluster.nodes[node].name);
             let mut fault = inject(self.cluster, kind, node)?;
