@@ -191,7 +191,8 @@ fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
         } else if line.contains(" file list --transfer ") {
             eventually("the transfer has delivered the upload", limits::LINE, || {
                 let output = process::run(shell_command(dir, line), b"").combined();
-                output.contains("/outbox/INV-1041.pdf").then_some(()).ok_or(output)
+                let is_delivered = |row: &str| row.contains(".pdf ") && row.contains(" delivered ");
+                output.lines().any(is_delivered).then_some(()).ok_or(output)
             });
         } else if line.contains("argosy status ") {
             // The exit code depends on whether the cluster has noticed the killed node.
