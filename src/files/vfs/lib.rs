@@ -101,6 +101,7 @@ use upload::overlap::Overlap;
 use upload::partial::PartialView;
 pub use upload::resumable::ResumableUpload;
 pub use upload::scan::{ScanRequest, ScanVerdict, Scanner};
+pub use writers::GROWTH_TIME;
 
 /// Entry point for all file operations. There is one per node; clones are cheap.
 #[derive(Clone)]

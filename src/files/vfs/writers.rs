@@ -18,7 +18,9 @@ use crate::{Endpoint, VfsError};
 
 /// How long the file of another program must be unchanged before a client gets it.
 const QUIET_TIME: Duration = Duration::from_secs(2);
-/// The waits before each look at a file that has been archived. A program that stalls for longer is not noticed.
+/// How long the file of another program is watched after it has been taken. A program that stalls for longer is not noticed.
+pub const GROWTH_TIME: Duration = Duration::from_hours(1);
+/// The waits before each look at a file that has been archived. They add up to [`GROWTH_TIME`].
 const GROWTH_CHECKS: [Duration; 6] = [
     Duration::from_secs(2),
     Duration::from_secs(8),
@@ -33,6 +35,10 @@ static WATCHES: Semaphore = Semaphore::const_new(10_000);
 impl Endpoint {
     /// Returns whether another program is known to have the file at `path` open for writing.
     pub async fn has_writer(&self, path: &VirtualPath) -> bool {
+        if self.is_remote() {
+            return false;
+        }
+
         let Ok((backend, request)) = self.caller().stored_request(path) else {
             return false;
         };
@@ -42,20 +48,25 @@ impl Endpoint {
         }
     }
 
+    /// Waits a moment, and returns whether the file at `path` still has `size` bytes and no known writer.
+    pub async fn is_finished(&self, path: &VirtualPath, size: u64) -> bool {
+        sleep(QUIET_TIME).await;
+        let found = self.caller().attributes(path).await;
+        found.is_ok_and(|file| file.size == size) && !self.has_writer(path).await
+    }
+
     /// Watches an archived file of `size` bytes for an hour. If it grows, returns its attributes once it has stopped.
     pub async fn await_growth(&self, path: &VirtualPath, size: u64) -> Option<Attributes> {
         let mut waits = GROWTH_CHECKS.into_iter();
-        let mut known_size = size;
+        sleep(waits.next()?).await;
 
         loop {
-            let wait = if known_size > size { QUIET_TIME } else { waits.next()? };
-            sleep(wait).await;
-
             let file = self.caller().attributes(path).await.ok()?;
-            if file.size > size && file.size == known_size && !self.has_writer(path).await {
+            if file.size <= size {
+                sleep(waits.next()?).await;
+            } else if self.is_finished(path, file.size).await {
                 return Some(file);
             }
-            known_size = file.size;
         }
     }
 }

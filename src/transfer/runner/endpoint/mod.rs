@@ -1,5 +1,6 @@
 //! Connects the delivery protocol to storages.
 
+mod aside;
 mod copies;
 mod destination;
 pub mod identity;
@@ -27,13 +28,14 @@ use argosy_vfs::{Endpoint, FileVersion, VfsError};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 
+pub use self::aside::WatchedFile;
+pub(crate) use self::aside::{is_aside, is_watched};
 use self::copies::Downloads;
 pub use self::copies::{CopyPlace, Salvaged, SharedPlace, SourceCopies, copy_name};
 pub use self::destination::{Destination, Handle};
 use self::loops::OutputPlaces;
 pub(crate) use self::obstacle::{Obstacle, OpenFile, check_storage};
 pub use self::partners::PartnerCheck;
-pub(crate) use self::source::is_aside;
 pub use self::source::{Disposal, SourcePath};
 pub(crate) use self::stored::StoredFile;
 use crate::copy::Throttle;

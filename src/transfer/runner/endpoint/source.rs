@@ -7,19 +7,20 @@ use std::time::Instant;
 use argosy_delivery::{Fault, FaultKind, SetAside, Source};
 use argosy_model::access::Departure;
 use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::Restriction;
 use argosy_storage::identity::Found;
 use argosy_util::error::Message;
 use argosy_vfs::{ASIDE_PREFIX, Endpoint, FileVersion, Move, VfsError};
-use aws_lc_rs::hmac;
 use futures_util::FutureExt;
 
+use super::aside::{VISIBLE_ASIDE_PREFIX, WatchedFile, is_aside};
 use super::identity::{Expected, Identity};
 use super::{
-    CopyPlace, Destination, EndpointContext, ID_DIGITS, MAX_NAME_ATTEMPTS, OrFault, SourceCopies, StoredFile,
-    decode_version, encode_version, fault, no_free_name, numbered,
+    CopyPlace, Destination, EndpointContext, MAX_NAME_ATTEMPTS, OrFault, SourceCopies, StoredFile, decode_version,
+    encode_version, fault, no_free_name, numbered,
 };
 use crate::copy::Content;
 use argosy_vfs::Keep;
@@ -29,24 +30,6 @@ use argosy_vfs::archive::is_archived;
 const LISTING_BATCH: usize = 1000;
 /// Maximum number of files that can be set aside in one folder.
 const MAX_ASIDE_FILES: usize = 10_000;
-/// Number of hexadecimal digits at the end of the ID of such a file that authenticate its name.
-const SIGNATURE_DIGITS: usize = 12;
-/// Replaces [`ASIDE_PREFIX`] on a server that refuses names with a leading dot.
-const VISIBLE_ASIDE_PREFIX: &str = "argosy-aside-";
-
-fn aside_prefix(name: &[u8]) -> Option<&'static str> {
-    if name.starts_with(ASIDE_PREFIX.as_bytes()) {
-        return Some(ASIDE_PREFIX);
-    }
-    // This prefix is not reserved, so without an ID it starts an ordinary name.
-    let id = name.strip_prefix(VISIBLE_ASIDE_PREFIX.as_bytes())?.get(..ID_DIGITS)?;
-    id.iter().all(u8::is_ascii_hexdigit).then_some(VISIBLE_ASIDE_PREFIX)
-}
-
-/// Returns whether `name` starts like that of a file that a transfer has set aside.
-pub(crate) fn is_aside(name: &[u8]) -> bool {
-    aside_prefix(name).is_some()
-}
 
 /// What happens to a source file after its delivery, or after its failure.
 #[derive(Clone)]
@@ -69,30 +52,6 @@ pub(super) struct AsideListing {
     files: Vec<(VirtualPath, String)>,
 }
 
-impl EndpointContext {
-    /// Completes the ID under which `path` is set aside. A client cannot do that, so it cannot have a file put back under
-    /// a name that it may not use.
-    fn sign_aside(&self, start: &str, path: &VirtualPath) -> Option<String> {
-        let message = [start.as_bytes(), path.as_bytes()].concat();
-        let signature = hex::encode(hmac::sign(self.aside_key.get()?, &message));
-        Some(start.to_owned() + &signature[..SIGNATURE_DIGITS])
-    }
-
-    /// Returns the original path of a file that this transfer has set aside at `path`, and its ID with the prefix.
-    pub fn parse_aside(&self, path: &VirtualPath) -> Option<(VirtualPath, String)> {
-        let prefix = aside_prefix(path.file_name()?)?;
-        let rest = path.file_name()?.strip_prefix(prefix.as_bytes())?;
-        let (id, name) = rest.split_at_checked(self.tag.len() + ID_DIGITS)?;
-        let id = str::from_utf8(id).ok().filter(|id| id.starts_with(&self.tag))?;
-        let folder = path.parent()?;
-        let name = name.strip_prefix(b"-")?;
-        let original = folder.join(name).ok()?;
-        let signed = self.sign_aside(id.get(..id.len() - SIGNATURE_DIGITS)?, &original)?;
-        aws_lc_rs::constant_time::verify_slices_are_equal(signed.as_bytes(), id.as_bytes()).ok()?;
-        Some((original, format!("{prefix}{signed}")))
-    }
-}
-
 /// One path of a transfer's source.
 pub struct SourcePath {
     run: Arc<EndpointContext>,
@@ -104,6 +63,9 @@ pub struct SourcePath {
     identity: Arc<Identity>,
     copies: Arc<SourceCopies>,
     moved_to: OnceLock<StoragePath>,
+    /// Until when the file stays aside instead of being deleted.
+    watch_end: Option<UnixMillis>,
+    watched: OnceLock<WatchedFile>,
 }
 
 fn parse_version(text: &str) -> Result<FileVersion, Fault> {
@@ -127,6 +89,8 @@ impl SourcePath {
             rejection: Disposal::Keep,
             identity: Arc::default(),
             moved_to: OnceLock::new(),
+            watch_end: None,
+            watched: OnceLock::new(),
         }
     }
 
@@ -140,22 +104,38 @@ impl SourcePath {
         self.copies = Arc::new(SourceCopies::new(self.run.clone(), self.path.clone(), Some(place)));
     }
 
-    /// Sets what [`reject`](Self::reject) does.
+    /// Sets what happens to the file if it fails.
     pub fn set_rejection(&mut self, rejection: Disposal) {
         self.rejection = rejection;
     }
 
-    /// Returns whether a file that has failed can be [rejected](Self::reject).
+    /// Lets the file stay aside until `end` instead of being deleted, if the storage allows that.
+    pub fn set_watch_end(&mut self, end: UnixMillis) {
+        self.watch_end = Some(end);
+    }
+
+    /// Returns the file if it has stayed aside.
+    pub fn watched(&self) -> Option<&WatchedFile> {
+        self.watched.get()
+    }
+
+    /// Gives the file of `size` bytes that is set aside at `path` the name of a watched one, if it is to be that.
+    async fn start_watch(&self, path: &VirtualPath, size: u64) -> Option<&WatchedFile> {
+        let file = self.run.plan_watch(path, size, self.watch_end?)?;
+        let how = Move {
+            is_unused: true,
+            version: None,
+        };
+        self.endpoint.rename(path, &file.path, how).await.ok()?;
+        Some(self.watched.get_or_init(|| file))
+    }
+
+    /// Returns whether a file that has failed leaves the source.
     pub fn can_reject(&self) -> bool {
         !matches!(self.rejection, Disposal::Keep)
     }
 
-    /// Like [`Source::dispose`], for a file that has failed.
-    pub async fn reject(&self, aside: Option<&str>, version: &str) -> Result<(), Fault> {
-        self.dispose_as(&self.rejection, aside, version).await
-    }
-
-    /// Returns what [`reject`](Self::reject) does.
+    /// Returns what happens to the file if it fails.
     pub fn rejection(&self) -> &Disposal {
         &self.rejection
     }
@@ -335,6 +315,10 @@ impl SourcePath {
                     copied => self.note_move(archive, &copied?),
                 }
             }
+        }
+
+        if self.start_watch(&path, parsed.size).boxed().await.is_some() {
+            return self.copies.remove_only_copy().await;
         }
 
         let keep = if matches!(disposal, Disposal::Delete) {
@@ -560,11 +544,8 @@ impl Source for SourcePath {
     async fn set_aside(&self) -> Result<SetAside, Fault> {
         self.copies.discard_download();
 
-        let id = self.run.new_id()?;
-        // The tag is followed by random digits and the signature.
-        let start = [&self.run.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat();
         let id = if self.can_set_aside() {
-            self.run.sign_aside(&start, &self.path)
+            self.run.new_aside_id(&self.path)?
         } else {
             None
         };

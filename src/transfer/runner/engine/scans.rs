@@ -218,6 +218,9 @@ impl TransferRun {
             }
 
             self.queue.end_scan(scan);
+            self.review_set_aside(config, config.source_endpoint()?, scan)
+                .boxed()
+                .await;
             if scan.waiting.count == 0 {
                 snapshot = scan.snapshot.take();
             }

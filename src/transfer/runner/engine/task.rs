@@ -369,7 +369,10 @@ impl<'a> Task<'a> {
         if let Some(delay) = self.finish_earlier(&file, listed).await? {
             return Ok(delay);
         }
-        let attempt = self.begin(file, listed, None)?;
+
+        // With an ID, the file keeps its alert if it changes again.
+        let tracking = self.run.identify(self.config, &file).boxed().await;
+        let attempt = self.begin(file, listed, tracking)?;
         Ok(attempt.fail(reason, 0).boxed().await?)
     }
 

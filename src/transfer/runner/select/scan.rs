@@ -78,6 +78,8 @@ pub struct Scan {
     pub problem: Option<String>,
     /// Source files that were set aside for removal, by any transfer.
     pub aside_files: Vec<VirtualPath>,
+    /// Source files that any transfer keeps aside in case they grow.
+    pub watched_files: Vec<SourceFile>,
     /// When the files that have changed recently will be stable.
     pub(crate) stable_at: Option<UnixMillis>,
     /// Whether another scan is needed once `files` are done.
@@ -206,6 +208,7 @@ impl Selector {
         } = collector;
         scan.problem = findings.problem;
         scan.aside_files = findings.aside_files;
+        scan.watched_files = findings.watched_files;
         scan.is_source_missing = findings.is_source_missing;
 
         // A file that was not listed may come first.
@@ -239,7 +242,8 @@ impl Selector {
 
         // Markers expire, and the files of a retention become old enough.
         let depends_on_time = (self.marker.is_some() || self.is_retention) && findings.snapshot.has_entries();
-        let has_work = scan.pending > 0 || scan.recheck_at.is_some() || !scan.aside_files.is_empty();
+        let has_aside_files = !scan.aside_files.is_empty() || !scan.watched_files.is_empty();
+        let has_work = scan.pending > 0 || scan.recheck_at.is_some() || has_aside_files;
         if scan.problem.is_none() && !has_work && !depends_on_time {
             scan.snapshot = Some(findings.snapshot);
         }

@@ -27,7 +27,7 @@ use argosy_events::tracking::Tracking;
 use argosy_model::catalog::{StoragePath, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_vfs::Endpoint;
+use argosy_vfs::{Endpoint, GROWTH_TIME};
 use parking_lot::Mutex;
 
 use self::destinations::OutputFiles;
@@ -151,6 +151,9 @@ impl<'a> Attempt<'a> {
             recipient: OnceLock::new(),
             members: Members::default(),
         };
+        if attempt.may_grow() && run.taken.has_room() {
+            attempt.source.set_watch_end(run.node.clock.now() + GROWTH_TIME);
+        }
         attempt.restore_recipient();
         attempt.restore_members();
         attempt

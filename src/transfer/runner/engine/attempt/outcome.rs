@@ -414,11 +414,11 @@ impl Attempt<'_> {
         };
         let file = self.describe_moved();
         (self.run.node.record)(Event::TransferCompleted { file, action });
-        if action == SourceAction::Archived
-            && self.is_foreign()
-            && let Some(archived) = self.source.moved_to()
+        if matches!(action, SourceAction::Archived | SourceAction::Renamed)
+            && (self.is_foreign() || self.may_grow())
+            && let Some(target) = self.source.moved_to()
         {
-            self.run.taken.add(&self.file, archived);
+            self.run.taken.add_moved(&self.file, target);
         }
         self.run.status.count_completion(self.file.version.size);
         if self.config.spec.after != AfterDelivery::Keep {

@@ -8,6 +8,8 @@
 //! 3. the file is [still the same](crate::endpoint::identity). Where the storage can rename, it is checked under a name that
 //!    nobody else writes.
 //!
+//! A file that [may grow](Attempt::may_grow) stays under that name, and `engine::growth` deletes it later.
+//!
 //! A destination also counts as having the file by its rules `in_doubt: assume-delivered` and `overwrite: skip`. The latter
 //! requires the same content if no copy would remain. With `mode: retention` there is no destination to wait for.
 //! A doubtful file that an operator skips is [archived](Attempt::discard_source) too.
@@ -22,7 +24,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::identity::Evidence;
 use argosy_storage::names::UNDELIVERED_FOLDER;
-use argosy_vfs::VfsError;
+use argosy_vfs::{GROWTH_TIME, VfsError};
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
@@ -178,6 +180,20 @@ impl Attempt<'_> {
         self.is_file() && !self.record.is_announced() && !endpoint.is_remote() && endpoint.capabilities().file_ids
     }
 
+    /// Returns whether only a pause has suggested that another program has finished the file, and that may still go on.
+    pub(super) fn may_grow(&self) -> bool {
+        let spec = &self.config.spec;
+        let storage = self.source.endpoint().capabilities();
+
+        let has_sender = self.tracking.as_ref().is_some_and(|file| file.sender.is_some());
+        let is_of_program = self.is_file() && !self.record.is_announced() && !has_sender;
+        let is_presumed = spec.source.marker.is_none() && !spec.source.stable_for.0.is_zero();
+        let is_recent = self.run.node.clock.now() < self.record.arrived() + GROWTH_TIME;
+
+        let is_observable = storage.atomic_rename && storage.exact_sizes;
+        spec.mode == TransferMode::Deliver && is_of_program && is_presumed && is_recent && is_observable
+    }
+
     /// Moves a file that nobody wants delivered to the archive, so that its name is free again. Returns whether it has.
     pub(super) async fn discard_source(&self) -> Result<bool, Fault> {
         let is_emptied = matches!(self.disposal, Ok(Disposal::Delete | Disposal::Archive(..)));
@@ -267,10 +283,12 @@ impl Source for Attempt<'_> {
         {
             self.slot.take().await?;
         }
-        if is_rejected {
-            return self.source.reject(aside, version).boxed().await;
+        self.source.dispose_as(disposal, aside, version).boxed().await?;
+
+        if let Some(file) = self.source.watched() {
+            self.run.taken.add_set_aside(file.clone());
         }
-        self.source.dispose(aside, version).boxed().await
+        Ok(())
     }
 
     async fn after_delivery(&self) -> Result<(), Fault> {

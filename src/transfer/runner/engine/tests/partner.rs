@@ -587,11 +587,17 @@ struct Order {
     violations: Vec<String>,
 }
 
+fn is_watched(path: &str) -> bool {
+    crate::endpoint::is_watched(argosy_storage::names::split(path.as_bytes()).1)
+}
+
 impl Order {
     fn observe(&mut self, rows: &Rows, from: &str, to: Option<&str>) {
         let parse = |(_, row): (_, &String)| serde_json::from_str::<ledger::FileRow>(row).ok();
         let rows: Vec<_> = rows.lock().iter().filter_map(parse).collect();
         let is_allowed = match to {
+            // Only a file that is set aside already is watched.
+            Some(aside) if is_watched(aside) => from.contains(".argosy-aside-"),
             Some(aside) if aside.contains(".argosy-aside-") => {
                 self.unconfirmed.insert(aside.to_owned());
                 let row = rows.iter().find(|row| row.file.path == path(&format!("/{from}")));
@@ -760,7 +766,7 @@ async fn check(plan: Plan, sender: &Sender, to: &Server, run: &TransferRun) {
         let is_blocked =
             name.starts_with(".argosy-aside-") && source.iter().any(|file| file.starts_with(&name[name.len() - 3..]));
         assert!(
-            is_blocked || visible.contains(&format!("/in/{name}")),
+            is_blocked || is_watched(name) || visible.contains(&format!("/in/{name}")),
             "{name} is stranded silently: {context}"
         );
         let is_excused = has_held_files || sender.unmarked.contains(content) || plan.marker == Some("READY");

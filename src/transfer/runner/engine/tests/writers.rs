@@ -55,3 +55,91 @@ async fn file_that_grows_after_it_was_taken_is_reported_and_can_be_sent_whole() 
     eventually("the second delivery", || run.report().completed == 2).await;
     assert_eq!(fixture.read("files/out"), ["a=first and last"]);
 }
+
+/// Returns a fixture that takes files from `server`, where programs write, on a clock that only the test moves.
+fn pulling_from(server: &Server, mut fields: Value) -> Fixture {
+    fields["source"] = json!({"storage": "from", "path": "/in", "stable_for": "1ms"});
+    fields["trigger"] = json!({"interval": "1h"});
+    Fixture::with_servers(fields, &[("from", server, json!({}))], server.clock.clone())
+}
+
+/// Scans until `is_met`, and moves the clock a little before each scan.
+async fn scan_until(run: &TransferRun, description: &str, mut is_met: impl FnMut() -> bool) {
+    let clock = &run.node.clock;
+    eventually(description, || {
+        clock.set(clock.now() + Duration::from_millis(10));
+        run.request_scan();
+        is_met()
+    })
+    .await;
+}
+
+fn stalling_server() -> Server {
+    Server::new(Clock::fixed(UnixMillis(1_800_000_000_000)))
+}
+
+#[tokio::test]
+async fn source_that_would_be_deleted_keeps_what_its_program_writes_later_even_after_a_failover() {
+    let archive = json!({"storage": "files", "path": "/old"});
+    for fields in [
+        json!({"after": "delete"}),
+        json!({"after": "archive", "archive": archive}),
+    ] {
+        let server = stalling_server();
+        let file = server.create("in/a", "first");
+        let mut fixture = pulling_from(&server, fields);
+
+        let (run, work) = fixture.start();
+        scan_until(&run, "the delivery", || run.report().completed == 1).await;
+        assert_eq!(fixture.collect("files/out"), ["a=first"]);
+        assert!(!server.disk().files.contains_key("in/a"));
+        work.abort();
+
+        server.append(&file, " and last");
+        let (run, _work) = fixture.start();
+        scan_until(&run, "the report", || run.report().failed == 1).await;
+        assert_eq!(server.read("in"), ["a=first and last"]);
+        assert_eq!(fixture.read("files/out"), [""; 0]);
+
+        change(&run, FileAction::Retry, "/in/a").await;
+        eventually("the second delivery", || run.report().completed == 1).await;
+        assert_eq!(fixture.read("files/out"), ["a=first and last"]);
+    }
+}
+
+#[tokio::test]
+async fn source_is_deleted_once_it_has_not_changed_for_an_hour() {
+    let server = stalling_server();
+    server.create("in/old", "1");
+    server.clock.set(server.clock.now() + argosy_vfs::GROWTH_TIME);
+    server.create("in/new", "2");
+    let mut fixture = pulling_from(&server, json!({}));
+
+    let (run, _work) = fixture.start();
+    scan_until(&run, "the deliveries", || run.report().completed == 2).await;
+    let remaining = server.read("in");
+    assert!(
+        matches!(&remaining[..], [file] if file.ends_with("-new=2")),
+        "{remaining:?}"
+    );
+
+    server.clock.set(server.clock.now() + argosy_vfs::GROWTH_TIME);
+    scan_until(&run, "the deletion", || server.read("in").is_empty()).await;
+    assert_eq!(fixture.count("transfer-failed"), 0);
+}
+
+#[tokio::test]
+async fn server_that_refuses_a_late_deletion_makes_the_next_file_fail() {
+    let server = stalling_server();
+    server.disk().denies_deletion = true;
+    server.create("in/a", "1");
+    let mut fixture = pulling_from(&server, json!({}));
+
+    let (run, _work) = fixture.start();
+    scan_until(&run, "the delivery", || run.report().completed == 1).await;
+    server.clock.set(server.clock.now() + argosy_vfs::GROWTH_TIME);
+    scan_until(&run, "the note", || run.report().ignored_files.len() == 1).await;
+
+    server.create("in/b", "2");
+    scan_until(&run, "the failure", || run.report().failed == 1).await;
+}
