@@ -112,6 +112,69 @@ fn indirect_effects_are_named() {
     }
 }
 
+/// Returns the effects on access of giving `before` the account `name` with `spec`.
+fn effects_of(before: View, name: &str, spec: &Value) -> Vec<(String, bool)> {
+    let mut after = before.clone();
+    let change = Change {
+        keys: vec![put(&mut after, Kind::Account, name, spec)],
+        before: Arc::new(before),
+        after: Arc::new(after),
+        file_requests: Vec::new(),
+        tenants: None,
+    };
+
+    let changes = review(&change).unwrap().access.changes.into_iter();
+    let effects = changes.flat_map(|change| change.effects);
+    effects.map(|effect| (effect.text, effect.widens)).collect()
+}
+
+#[test]
+fn removed_mount_is_a_loss_and_widens_only_what_is_not_the_partners_own() {
+    for (name, partner, home) in [("acme", Some("acme"), "/partners/acme/in"), ("bob", None, "/bob")] {
+        let plain = account(partner, home);
+        let mut mounting = plain.clone();
+        let grants = json!([{ "path": "/prices", "allow": ["read"] }]);
+        mounting["mounts"] = json!([{ "path": "/prices", "storage": "files", "folder": "/prices", "grants": grants }]);
+        let mut before = site();
+        put(&mut before, Kind::Account, name, &mounting);
+
+        let effects = effects_of(before, name, &plain);
+        let has = |text: &str, widens| effects.contains(&(text.to_owned(), widens));
+        if partner.is_some() {
+            assert!(has("can no longer download from /prices", false), "{effects:?}");
+            assert!(effects.iter().all(|(_, widens)| !widens), "{effects:?}");
+        } else {
+            assert!(has("can no longer reach the files that were in /prices", false));
+            assert!(has(
+                "can now reach files:/bob/prices through /prices, if that exists",
+                true
+            ));
+        }
+    }
+}
+
+#[test]
+fn pattern_is_named_only_with_the_folders_in_which_it_can_match() {
+    let mut spec = account(None, "/bob");
+    spec["home"]["grants"] = json!([
+        { "path": "/download", "allow": ["read"] },
+        { "path": "/upload", "allow": ["list"] },
+        { "regex": "/upload/.+", "allow": ["write"] },
+    ]);
+
+    let effects = effects_of(site(), "bob", &spec);
+    let effects = effects.iter().map(|(text, _)| text.as_str());
+    let about_pattern = Vec::from_iter(effects.filter(|text| text.contains("/upload/.+")));
+    assert!(
+        about_pattern.iter().any(|text| text.contains("/upload (")),
+        "{about_pattern:?}"
+    );
+    assert!(
+        about_pattern.iter().all(|text| !text.contains("/download")),
+        "{about_pattern:?}"
+    );
+}
+
 #[test]
 fn filters_that_cover_the_source_leave_nothing() {
     let rest = json!({ "storage": "files", "path": "/c", "exclude": ["*.csv"] });

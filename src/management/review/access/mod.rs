@@ -9,7 +9,6 @@ use argosy_api::changes::{AccessChange, AccessReview, Effect, FolderChange};
 use argosy_api::findings::FindingCode as Code;
 use argosy_api::{Problem, ProblemCode, field};
 use argosy_model::access::Access;
-use argosy_model::catalog::fields::pattern::Syntax;
 use argosy_model::catalog::folders::{Relation, Role};
 use argosy_model::catalog::inherit::RuleSet;
 use argosy_model::catalog::tables::shares::SharePolicy;
@@ -21,7 +20,7 @@ use argosy_model::catalog::{
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::ExternalIdentity;
 use argosy_model::ids::Name;
-use argosy_model::path::VirtualPath;
+use argosy_model::path::{VirtualPath, fold_case_fragment};
 use argosy_util::text::enumerate;
 use serde_json::json;
 
@@ -471,6 +470,19 @@ impl User {
         })
     }
 
+    /// Returns whether `folder` is stored in a folder of the user's own partner, and no transfer uses it.
+    fn is_partner_folder(&self, folder: &VirtualPath) -> bool {
+        let view = self.access.view();
+        let Some(place) = self.access.mount_of(folder).and_then(|mount| mount.locate(folder)) else {
+            return false;
+        };
+
+        let own = self.access.account().partner.as_ref().map(|partner| partner.name());
+        let is_own = view.partner_at(&place).is_some_and(|owner| Some(&owner.name) == own);
+        let roles = &[Role::Source, Role::Destination];
+        is_own && view.folder_users(&place, Relation::WITHIN, roles).next().is_none()
+    }
+
     fn is_scanned(&self, folder: &VirtualPath) -> bool {
         self.access.mount_of(folder).is_some_and(|mount| {
             mount.scanner.is_some()
@@ -749,8 +761,18 @@ impl Difference<'_> {
         );
     }
 
-    fn folder(&mut self, users: [Option<&User>; 2], folder: &VirtualPath, patterns: &[Pattern]) {
-        let [old, new] = users.map(|user| user?.location(folder));
+    fn folder(&mut self, mut users: [Option<&User>; 2], folder: &VirtualPath, patterns: &[Pattern]) {
+        let mounts = users.map(|user| user?.access.mount_of(folder));
+        let [was_mounted, is_mounted] = mounts.map(|mount| mount.is_some_and(|mount| mount.path == *folder));
+        let [old, mut new] = users.map(|user| user?.location(folder));
+
+        // A mount that is removed leaves a folder of the home, which usually does not exist.
+        let is_uncovered = was_mounted && !is_mounted && old != new;
+        if is_uncovered && users[1].is_some_and(|user| user.is_partner_folder(folder)) {
+            users[1] = None;
+            new = None;
+        }
+
         // The earlier permissions say nothing about files that were out of reach.
         let first = if old == new || new.is_none() { users[0] } else { None };
         let compared = [first, users[1]];
@@ -761,13 +783,12 @@ impl Difference<'_> {
         let steps = |[old, new]: [Operations; 2]| [new.without(old), old.without(new)];
         let usual = granted(&|_, _| false);
 
-        let mounts = users.map(|user| user?.access.mount_of(folder));
-        let is_mount_point = mounts.iter().flatten().any(|mount| mount.path == *folder);
         if let Some([place, root]) = new.as_ref()
-            && is_mount_point
+            && (was_mounted || is_mounted)
             && old != new
         {
             if old.is_some() {
+                self.can(false, &format!("reach the files that were in {folder}"));
                 let loss = format!("no longer see the files that were in {folder} before, if there are any");
                 self.losses.push((Code::AccessLost, loss));
             }
@@ -784,7 +805,8 @@ impl Difference<'_> {
                     part
                 }
             }));
-            self.can(true, &format!("reach {} through {folder}", place.join("/")));
+            let condition = if is_uncovered { ", if that exists" } else { "" };
+            self.can(true, &format!("reach {} through {folder}{condition}", place.join("/")));
         }
 
         if let [Some(old), Some(new)] = users
@@ -802,19 +824,22 @@ impl Difference<'_> {
         }
 
         self.permissions(folder.to_string(), usual);
-        for pattern in patterns.iter().filter(|pattern| may_match(pattern, folder)) {
+        for pattern in patterns {
             let alone = granted(&|other, _| other == pattern);
             // A denial can matter only for the files that another pattern allows.
             let combined = granted(&|other, denies| other == pattern || !denies);
-            if steps(alone) != steps(usual) {
-                self.permissions(format!("{folder} (paths that match {})", pattern.source()), alone);
+            let differs_alone = steps(alone) != steps(usual);
+            let gained_together = steps(combined)[0]
+                .without(steps(alone)[0])
+                .without(steps(granted(&|_, denies| !denies))[0]);
+            if !differs_alone && gained_together == Operations::NONE || !may_match(pattern, folder) {
+                continue;
             }
 
-            if steps(combined)[0]
-                .without(steps(alone)[0])
-                .without(steps(granted(&|_, denies| !denies))[0])
-                != Operations::NONE
-            {
+            if differs_alone {
+                self.permissions(format!("{folder} (paths that match {})", pattern.source()), alone);
+            }
+            if gained_together != Operations::NONE {
                 self.permissions(
                     format!("{folder} (some paths that match {})", pattern.source()),
                     combined,
@@ -854,19 +879,13 @@ impl Difference<'_> {
     }
 }
 
-/// Returns `false` if the fixed start of a glob rules out everything in `folder`.
+/// Returns `false` if `pattern` matches neither `folder` nor anything in it, in any case.
 fn may_match(pattern: &Pattern, folder: &VirtualPath) -> bool {
-    let start = pattern
-        .source()
-        .split(['*', '?', '[', '{', '\\'])
-        .next()
-        .unwrap_or_default()
-        .to_lowercase();
-    let folder = format!("{}/", String::from_utf8_lossy(folder.as_bytes()).trim_end_matches('/')).to_lowercase();
-    pattern.syntax() != Syntax::Glob
-        || !start.starts_with('/')
-        || start.starts_with(&folder)
-        || folder.starts_with(&start)
+    let path = folder.as_bytes();
+    let prefix = [path.strip_suffix(b"/").unwrap_or(path), b"/"].concat();
+    let is_dead_end = |prefix: &[u8], is_folded| pattern.states_after([prefix], is_folded) == Some([None]);
+
+    pattern.denies(path) || !is_dead_end(&prefix, false) || !is_dead_end(&fold_case_fragment(&prefix), true)
 }
 
 #[cfg(test)]
