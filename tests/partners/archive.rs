@@ -1,6 +1,7 @@
 //! What the archive does for partners as `partner create` makes them.
 
 use std::fs;
+use std::io::Write;
 use std::path::PathBuf;
 
 use argosy_remote::testing::sftp::Sshd;
@@ -253,6 +254,99 @@ fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
     )
     .assert_ok();
     assert_eq!(collect(&cluster, "erp", "bank/inbox/monday.csv"), "monday");
+}
+
+#[test]
+fn file_whose_program_stalls_on_our_server_is_reported_and_sent_whole() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
+    let payments = server.home().join("payments");
+    fs::create_dir(&payments).unwrap();
+
+    let create = format!(
+        "partner create bank --key-file {} --direction out --our-server erp --our-server-url sftp://{}@{} \
+         --our-password-file - --our-server-fingerprint {} --send-from /payments --wait",
+        test_key(0).with_extension("pub").display(),
+        Sshd::USER,
+        server.address,
+        server.fingerprint("ed25519"),
+    );
+    cluster.cli(0, &words(&create), Sshd::PASSWORD.as_bytes()).assert_ok();
+    let transfers = cluster.api(0).get("/api/v1/transfers?partner=bank").assert_ok().json();
+    let pull = transfers["objects"][0]["name"].as_str().unwrap();
+    run(
+        &cluster,
+        &format!("transfer set {pull} --stable-for 1s --interval 1s --wait"),
+    )
+    .assert_ok();
+
+    let mut program = fs::File::create(payments.join("run.csv")).unwrap();
+    program.write_all(b"first").unwrap();
+    assert_eq!(collect(&cluster, "bank", "outbox/run.csv"), "first");
+    await_output(
+        &cluster,
+        "events search --type transfer-completed -o json",
+        "run.csv",
+        true,
+    );
+
+    program.write_all(b" and last").unwrap();
+    await_output(&cluster, "alert list -o json", "went on writing", true);
+    assert_eq!(fs::read_to_string(payments.join("run.csv")).unwrap(), "first and last");
+
+    run(&cluster, &format!("file retry --transfer {pull} --all")).assert_ok();
+    assert_eq!(collect(&cluster, "bank", "outbox/run.csv"), "first and last");
+}
+
+#[test]
+fn collected_file_of_a_program_stays_one_file_when_it_is_moved_and_its_erasure_names_every_download() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let key = test_key(0).with_extension("pub");
+    run(
+        &cluster,
+        &format!("partner create acme --key-file {} --wait", key.display()),
+    )
+    .assert_ok();
+    let other = cluster.path("other");
+    fs::create_dir(&other).unwrap();
+    run(
+        &cluster,
+        &format!("storage create other --root {} --wait", other.display()),
+    )
+    .assert_ok();
+
+    let root = PathBuf::from(
+        json_of(&cluster, "storage show files")["spec"]["root"]
+            .as_str()
+            .unwrap(),
+    );
+    fs::write(root.join("partners/acme/outbox/prices.csv"), "prices").unwrap();
+    let local = cluster.path("prices.csv");
+    let get = format!("get outbox/prices.csv {}", local.display());
+    login(&cluster, "acme").sftp(&get).assert_ok();
+    await_output(&cluster, "file list --partner acme", "collected", true);
+
+    run(&cluster, "partner move acme --to other").assert_ok();
+    let files = json_of(&cluster, "file list --partner acme")["files"].take();
+    assert_eq!(files.as_array().unwrap().len(), 1, "{files}");
+    assert_eq!(files[0]["state"], "collected", "{files}");
+    let id = files[0]["id"].as_str().unwrap();
+    let shown = run(&cluster, &format!("file show {id}")).assert_ok().stdout;
+    assert!(!shown.contains("to collect it"), "{shown}");
+
+    fs::remove_file(&local).unwrap();
+    let download = format!(
+        "file download other:/partners/acme/outbox/prices.csv {}",
+        local.display()
+    );
+    run(&cluster, &download).assert_ok();
+    let erasure = run(&cluster, &format!("file erase {id} --dry-run"))
+        .assert_ok()
+        .combined();
+    assert!(erasure.contains("which acme has downloaded"), "{erasure}");
+    assert!(erasure.contains("which the administrator"), "{erasure}");
 }
 
 #[test]

@@ -333,6 +333,18 @@ impl TrackedFile {
         }
     }
 
+    /// Iterates over the downloads of the copy at `location`. They stay with a copy that an administrator renames in its
+    /// folder, or moves to the same folder on another storage.
+    pub fn downloads_at(&self, location: &StoragePath) -> impl Iterator<Item = &Download> {
+        let has_followed = move |earlier: &StoragePath| {
+            !self.renamed_by.is_empty()
+                && earlier.path.parent() == location.path.parent()
+                && self.copies.iter().all(|copy| copy.location != *earlier)
+        };
+        let downloads = self.downloads.iter();
+        downloads.filter(move |download| download.location == *location || has_followed(&download.location))
+    }
+
     /// Returns when the last destination first got the file, if every destination has it.
     pub fn delivered_at(&self) -> Option<UnixMillis> {
         let needed = self

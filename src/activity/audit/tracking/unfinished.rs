@@ -123,7 +123,7 @@ fn is_untaken(db: &Connection, placed: &Placement) -> Result<bool, IndexError> {
         delivery.source.location == *location
             && matches!(delivery.state, TrackingState::Delivered | TrackingState::Skipped)
     });
-    let is_downloaded = file.downloads.iter().any(|download| download.location == *location);
+    let is_downloaded = file.downloads_at(location).next().is_some();
     let is_input = matches!(placed.copy.role, LocationRole::Uploaded | LocationRole::Delivered);
     Ok(is_input && !is_taken && !is_downloaded)
 }

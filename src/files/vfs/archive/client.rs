@@ -210,10 +210,8 @@ impl OpContext {
             .map(|recipient| RecentDownloads::key(recipient, &place, file));
         let was_downloaded = key.is_some_and(|key| self.inner.downloads.contains(key))
             || history.is_some_and(|(_, tracked)| {
-                tracked
-                    .downloads
-                    .iter()
-                    .any(|download| download.location == place && Some(&download.account) != tracked.sender.as_ref())
+                let mut downloads = tracked.downloads_at(&place);
+                downloads.any(|download| Some(&download.account) != tracked.sender.as_ref())
             });
 
         if was_downloaded {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use argosy_events::tracking::{FileCopy, PendingTransfer, Placement, TrackedFiles, Tracking};
+use argosy_events::tracking::{Download, FileCopy, PendingTransfer, Placement, TrackedFiles, Tracking};
 use argosy_events::{ArrivalRoute, EventOutcome, FileOperation, FileVerb};
 use argosy_model::catalog::{Storage, StoragePath, View};
 use argosy_model::clock::UnixMillis;
@@ -53,21 +53,33 @@ impl Vfs {
         let context = self.context(session);
         let place = context.storage_location(path);
         let placed = identify(context.find_placement(place.clone()).await, file);
-        let tracking = placed.or_else(|| context.found_tracking(place.clone(), file));
+        let tracking = placed.or_else(|| self.inner.found_tracking(place.clone(), file));
         let Some((tracker, tracking)) = self.inner.hooks.tracker.as_ref().zip(tracking) else {
             return false;
         };
 
         let account = session.account_id().to_string();
         let tracked = tracker.file(&tracking.id).await.ok().flatten();
-        let mut downloads = tracked.iter().flat_map(|tracked| &tracked.downloads);
-        downloads.any(|download| {
-            download.account == account && Some(&download.location) == place.as_ref() && download.time >= file.modified
-        })
+        let Some((tracked, place)) = tracked.zip(place) else {
+            return false;
+        };
+
+        // A move to another storage gives the same content a new time.
+        let is_current = |download: &Download| download.time >= file.modified || download.location != place;
+        let mut downloads = tracked.downloads_at(&place);
+        downloads.any(|download| download.account == account && is_current(download))
     }
 }
 
 impl crate::Inner {
+    /// Returns the identity of a file that another program has put at `place`, if that is in a partner's folder.
+    pub(crate) fn found_tracking(&self, place: Option<StoragePath>, file: &Attributes) -> Option<Tracking> {
+        self.hooks.tracker.as_ref()?;
+        let place = place.filter(|place| (self.view)().partner_at(place).is_some())?;
+        let identity = format!("{place} {}", file.size);
+        Some(Tracking::derive(file.modified, identity.as_bytes()))
+    }
+
     /// Returns the tracked file at `location`.
     pub(crate) async fn find_placement(&self, location: &StoragePath) -> Option<Placement> {
         match self.records.unpublished_at(location) {
@@ -83,14 +95,6 @@ impl OpContext {
         self.inner.hooks.tracker.as_ref()?;
         let sender_id = self.session.object_id(&(self.inner.view)());
         Tracking::generate(self.inner.clock.now(), self.session.account_id().to_string(), sender_id)
-    }
-
-    /// Returns the identity of a file that another program has put at `place`, if that is in a partner's folder.
-    pub(crate) fn found_tracking(&self, place: Option<StoragePath>, file: &Attributes) -> Option<Tracking> {
-        self.inner.hooks.tracker.as_ref()?;
-        let place = place.filter(|place| (self.inner.view)().partner_at(place).is_some())?;
-        let identity = format!("{place} {}", file.size);
-        Some(Tracking::derive(file.modified, identity.as_bytes()))
     }
 
     /// Returns where `path` is stored according to the account's mounts.

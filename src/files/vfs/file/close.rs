@@ -367,7 +367,7 @@ impl OpenFileInner {
         {
             self.context.note_download(&closing.location, file);
             if event.details.tracking.is_none() {
-                event.details.tracking = self.context.found_tracking(stored_at(&closing.location), file);
+                event.details.tracking = self.context.inner.found_tracking(stored_at(&closing.location), file);
                 event.details.found = event.details.tracking.is_some();
             }
         }

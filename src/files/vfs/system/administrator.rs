@@ -196,6 +196,8 @@ impl AdminFiles {
         }
 
         let now = self.0.clock.now();
+        // A download has given the file of another program this ID, if there was one.
+        file.tracking = file.tracking.take().or(self.0.found_tracking(Some(from), &found));
         file.tracking
             .get_or_insert_with(|| Tracking::derive(now, format!("{to} {}", now.0).as_bytes()));
         self.describe_arrival(file, found.size);
@@ -240,6 +242,9 @@ impl AdminFiles {
         let source = self.endpoint(from)?;
         let target = self.target_endpoint(to)?;
         let version = FileVersion::of(found);
+        if source.has_writer(&from.path).await {
+            return Err(VfsError::InUse);
+        }
 
         // This runs after the last chunk, so that a copy of two versions is never published.
         let unchanged = {
@@ -260,8 +265,9 @@ impl AdminFiles {
         };
         self.write(&target, &to.path, upload).await?;
 
-        // A file that has replaced the original by now is a new one, and stays.
-        match source.remove(&from.path, version, true, Keep::Never).await {
+        // A file that has replaced the original by now is a new one, and stays. The archive has what a program still writes.
+        let keep = Keep::As(ArchiveReason::Deleted);
+        match source.remove(&from.path, version, true, keep).await {
             Ok(_) => Ok(()),
             Err(error) => Err(VfsError::Io(Message::caused(
                 "the file was copied, but the original could not be removed",

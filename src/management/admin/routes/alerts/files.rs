@@ -527,7 +527,7 @@ impl<'a> Explainer<'a> {
             .deliveries
             .iter()
             .any(|delivery| delivery.source.location == *location);
-        let was_collected = file.downloads.iter().any(|download| download.location == *location);
+        let was_collected = file.downloads_at(location).next().is_some();
         if copy.role == LocationRole::Archived || was_collected {
             return None;
         }

@@ -2,7 +2,7 @@
 
 mod create;
 mod delete;
-mod facts;
+pub(super) mod facts;
 mod our_server;
 mod sheet;
 mod status;

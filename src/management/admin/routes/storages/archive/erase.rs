@@ -6,8 +6,8 @@ use std::time::Duration;
 use argosy_api::archive::{EraseFiles, Erasure, FileResult};
 use argosy_api::{Problem, ProblemCode};
 use argosy_catalog::rules::files::FileAccess;
-use argosy_events::Event;
 use argosy_events::tracking::{Delivery, TrackedFile, Tracking, TrackingState};
+use argosy_events::{Event, EventOutcome, EventType, Record};
 use argosy_model::catalog::archive::{ArchiveEntry, ArchiveRules, DAY, day_of};
 use argosy_model::catalog::{StoragePath, View};
 use argosy_model::clock::UnixMillis;
@@ -19,11 +19,14 @@ use super::{check_archived, gaps, result_at, search};
 use crate::request::dispatch::Call;
 use crate::routes::activity::events::search_failed;
 use crate::routes::activity::file::viewer;
+use crate::routes::partner::facts;
 use crate::routes::storages::file::{admin_files, check, describe, record, to_problem};
 use crate::security::tenants::redact_file;
 
 /// Maximum number of archived copies that one request erases.
 const MAX_COPIES: usize = 10_000;
+/// Maximum number of one file's downloads by administrators that are read.
+const MAX_DOWNLOADS: usize = 1_000;
 
 /// The copies on our own storages, each with the tracking ID that it must have unless it is in the archive.
 type Copies = BTreeMap<StoragePath, Option<String>>;
@@ -52,6 +55,7 @@ pub(super) async fn erase(call: Call, EraseFiles { selection }: EraseFiles) -> R
                 check_erasable(&call.node.view(), &file, call.node.clock.now())?;
                 redact_file(&call.caller, &call.view(), &mut file);
                 add_tracked(&call.node.view(), &file, &mut copies, &mut unreachable);
+                unreachable.extend(downloads_by_administrators(&call, &file).boxed().await?);
 
                 if file.copies.is_empty() && !archived_ids.contains(id) {
                     unreachable.extend(kept_folders(&call, &file));
@@ -207,6 +211,23 @@ fn check_erasable(view: &View, file: &TrackedFile, now: UnixMillis) -> Result<()
         return refuse(detail, "give that up with `argosy file skip` first");
     }
     Ok(())
+}
+
+/// Names the copies of `file` that administrators have downloaded. They do not count as its collection.
+async fn downloads_by_administrators(call: &Call, file: &TrackedFile) -> Result<Vec<String>, Problem> {
+    let mut search = facts::newest(call, &[EventType::AdminFileDownloaded], MAX_DOWNLOADS);
+    search.filter.tracking_id = Some(file.id.clone());
+    let page = call.audit()?.index.search(search).await.map_err(search_failed)?;
+
+    let events = page.events.iter().filter_map(Record::decode);
+    let downloads = events.filter_map(|recorded| match recorded.event {
+        Event::AdminFileDownloaded { request, .. } if request.outcome == EventOutcome::Success => Some(format!(
+            "{}, which the administrator {} has downloaded",
+            file.name, request.requester.actor
+        )),
+        _ => None,
+    });
+    Ok(downloads.collect())
 }
 
 /// Names the deleted partners and accounts among whose files a copy of `file` may be.
