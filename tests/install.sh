@@ -145,7 +145,7 @@ install_integration_tools() {
     install_packages cadaver diffutils gnupg haproxy iproute2 jq lftp libfaketime libnss-wrapper litmus ncftp \
         openssh-sftp-server gnupg1 libarchive-tools p7zip-full zip \
         default-jre-headless libbcpkix-java libjsch-java php-cli php-phpseclib3 ruby-net-sftp \
-        oathtool pebble putty-tools rclone ssh-audit strace unzip wget xz-utils zstd &&
+        binutils linux-perf oathtool pebble putty-tools rclone ssh-audit strace unzip wget xz-utils zstd &&
         install_server rsyslog rsyslog rsyslog-gnutls && install_server slapd slapd ldap-utils &&
         install_server freeradius freeradius && install_server "clamav-daemon clamav-freshclam" clamav-daemon && install_server ssh openssh-server &&
         install_server "samba-ad-dc smbd nmbd" samba smbclient &&
