@@ -124,6 +124,7 @@ pub struct AdminApi {
     budgets: security::budgets::Budgets,
     /// When the catalog last rejected a plan of this node as outdated.
     last_outdated: Mutex<Option<Instant>>,
+    grouping: changes::grouping::Grouping,
 }
 
 impl AdminApi {
@@ -156,6 +157,7 @@ impl AdminApi {
             verification_permits: SharedLimit::new(limits::MAX_CONCURRENT_VERIFICATIONS, 1),
             budgets: security::budgets::Budgets::default(),
             last_outdated: Mutex::default(),
+            grouping: changes::grouping::Grouping::default(),
         })
     }
 

@@ -6,6 +6,7 @@ mod concealed;
 pub mod diff;
 pub mod enforced;
 mod events;
+pub(crate) mod grouping;
 pub mod history;
 pub(crate) mod lifted_lists;
 pub mod merge;

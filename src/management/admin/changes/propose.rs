@@ -208,6 +208,7 @@ async fn propose(
     let api = api.clone();
     let caller = caller.clone();
     let task = argosy_events::party::spawn(async move {
+        let _change = api.grouping.join().await;
         let before = api.node.view();
         let proposal = api
             .node
