@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
 
 use crate::endpoint::Handle;
 use crate::schedule::{JobState, StateError};
@@ -32,6 +33,9 @@ const MAX_GROUP_CHANGES: usize = 256;
 const MAX_GROUP_BYTES: usize = 256 * 1024;
 /// How long a commit waits for further changes. This also limits the rate of commits.
 const GROUP_DELAY: Duration = Duration::from_millis(2);
+/// It waits longer while changes keep coming at least this often, because a round of Raft costs more than a small file.
+const MAX_CHANGE_INTERVAL: Duration = Duration::from_millis(4);
+const MAX_GROUP_DELAY: Duration = Duration::from_millis(30);
 /// Number of records that are read at once.
 const PAGE_SIZE: usize = 500;
 
@@ -302,6 +306,18 @@ pub(super) struct Write {
     committed: oneshot::Sender<()>,
 }
 
+/// Waits for the changes that are to share a commit with one that has just been taken from `queue`.
+async fn await_group(queue: &mpsc::Receiver<Write>) {
+    let deadline = Instant::now() + MAX_GROUP_DELAY;
+    sleep(GROUP_DELAY).await;
+
+    let mut known = 0;
+    while (known + 1..MAX_GROUP_CHANGES).contains(&queue.len()) && Instant::now() < deadline {
+        known = queue.len();
+        sleep(MAX_CHANGE_INTERVAL).await;
+    }
+}
+
 /// Reads and writes the state of one run.
 pub(super) struct Ledger {
     store: Box<dyn StateStore>,
@@ -322,7 +338,7 @@ impl Ledger {
     /// Commits the changes in order until a commit fails. That one may yet take effect, so none may follow it.
     pub(super) async fn commit_groups(&self, mut queue: mpsc::Receiver<Write>) -> Result<(), StateError> {
         while let Some(first) = queue.recv().await {
-            tokio::time::sleep(GROUP_DELAY).await;
+            await_group(&queue).await;
 
             let mut changes = Vec::new();
             let mut delivered = Vec::new();
