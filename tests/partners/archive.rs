@@ -292,7 +292,7 @@ fn file_whose_program_stalls_on_our_server_is_reported_and_sent_whole() {
     );
 
     program.write_all(b" and last").unwrap();
-    await_output(&cluster, "alert list -o json", "went on writing", true);
+    await_output(&cluster, "alert list -o json", "continued to write", true);
     assert_eq!(fs::read_to_string(payments.join("run.csv")).unwrap(), "first and last");
 
     run(&cluster, &format!("file retry --transfer {pull} --all")).assert_ok();

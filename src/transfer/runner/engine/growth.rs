@@ -1,4 +1,4 @@
-//! Brings back a file that its program has gone on writing after the transfer had taken it.
+//! Brings back a file that its program has continued to write after the transfer had taken it.
 //!
 //! A program that has stalled still has the file open, and writes to it under whatever name it has by then. A file that was
 //! moved within its storage is watched where it is. One that would be deleted is [set aside](WatchedFile) instead, and scans
@@ -97,7 +97,7 @@ impl TransferRun {
 
         if self.bring_back(config, source, &file, &grown).await.is_err() {
             let reason = format!(
-                "its program went on writing after its delivery; all of it is in {}",
+                "its program continued to write after its delivery; all of it is in {}",
                 file.target
             );
             let location = StoragePath::new(config.source_storage(), &file.original);
@@ -174,7 +174,7 @@ impl TransferRun {
         grown: &Attributes,
     ) -> Result<(), VfsError> {
         let reason = format!(
-            "its program went on writing after the transfer had taken the first {} of {} bytes; tell the recipient, and \
+            "its program continued to write after the transfer had taken the first {} of {} bytes; tell the recipient, and \
              retry to send all of it",
             file.size, grown.size
         );

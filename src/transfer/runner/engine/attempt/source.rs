@@ -180,7 +180,7 @@ impl Attempt<'_> {
         self.is_file() && !self.record.is_announced() && !endpoint.is_remote() && endpoint.capabilities().file_ids
     }
 
-    /// Returns whether only a pause has suggested that another program has finished the file, and that may still go on.
+    /// Returns whether only a pause has suggested that another program has finished the file, and that may still continue.
     pub(super) fn may_grow(&self) -> bool {
         let spec = &self.config.spec;
         let storage = self.source.endpoint().capabilities();

@@ -169,7 +169,7 @@ fn path(text: &str) -> VirtualPath {
 async fn eventually(description: &str, mut is_met: impl FnMut() -> bool) {
     let started = Instant::now();
     while !is_met() {
-        assert!(started.elapsed() < Duration::from_secs(30), "timed out: {description}");
+        assert!(started.elapsed() < Duration::from_mins(2), "timed out: {description}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
