@@ -2,6 +2,7 @@
 //!
 //! An upload appears when it is complete, but a program on the file system writes under the final name.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,9 @@ use argosy_events::Event;
 use argosy_model::catalog::StoragePath;
 use argosy_model::path::VirtualPath;
 use argosy_storage::{Attributes, File, FileVersion, MountedPath, Policy};
-use tokio::sync::Semaphore;
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::context::OpContext;
@@ -29,8 +32,28 @@ const GROWTH_CHECKS: [Duration; 6] = [
     Duration::from_secs(510),
     Duration::from_secs(3000),
 ];
-/// Limits the files that clients have removed, and that this node watches.
-static WATCHES: Semaphore = Semaphore::const_new(10_000);
+/// The archived files that this node watches.
+static WATCHES: Watches<20_000> = Watches::new();
+
+/// The latest `LIMIT` watches. A further one ends the oldest, whose program is the least likely to continue.
+struct Watches<const LIMIT: usize>(Mutex<VecDeque<oneshot::Sender<()>>>);
+
+impl<const LIMIT: usize> Watches<LIMIT> {
+    const fn new() -> Self {
+        Self(Mutex::new(VecDeque::new()))
+    }
+
+    /// Returns a future that completes when the new watch has to end early.
+    fn begin(&self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        let mut watches = self.0.lock();
+        if watches.len() == LIMIT {
+            watches.pop_front();
+        }
+        watches.push_back(sender);
+        receiver
+    }
+}
 
 impl Endpoint {
     /// Returns whether another program is known to have the file at `path` open for writing.
@@ -57,14 +80,26 @@ impl Endpoint {
 
     /// Watches an archived file of `size` bytes for an hour. If it grows, returns its attributes once it has stopped.
     pub async fn await_growth(&self, path: &VirtualPath, size: u64) -> Option<Attributes> {
-        let mut waits = GROWTH_CHECKS.into_iter();
-        sleep(waits.next()?).await;
+        let mut early_end = WATCHES.begin();
 
+        for wait in GROWTH_CHECKS {
+            let is_last = tokio::time::timeout(wait, &mut early_end).await.is_ok();
+            let file = self.attributes_at_rest(path, size).boxed().await?;
+            if file.size > size {
+                return Some(file);
+            }
+            if is_last {
+                break;
+            }
+        }
+        None
+    }
+
+    /// Returns the attributes of the file at `path`, as soon as it has at most `size` bytes or has stopped growing.
+    async fn attributes_at_rest(&self, path: &VirtualPath, size: u64) -> Option<Attributes> {
         loop {
             let file = self.caller().attributes(path).await.ok()?;
-            if file.size <= size {
-                sleep(waits.next()?).await;
-            } else if self.is_finished(path, file.size).await {
+            if file.size <= size || self.is_finished(path, file.size).await {
                 return Some(file);
             }
         }
@@ -126,19 +161,31 @@ impl OpContext {
     pub(crate) fn watch_collected(&self, path: &VirtualPath, archived: VirtualPath, size: u64) -> Option<()> {
         let mounted = self.locate(path).ok()??;
         self.foreign_place(&mounted)?;
-        let permit = WATCHES.try_acquire().ok()?;
 
         let endpoint = self.inner.endpoint(crate::archive::JOB, &mounted.storage);
         let mut event = self.describe_unread(path, archived.clone());
         let inner = Arc::clone(&self.inner);
         let account = self.session.object_id(&(inner.view)());
         tokio::spawn(async move {
-            let _permit = permit;
             if let Some(grown) = endpoint.await_growth(&archived, size).await {
                 event.details.size = Some(grown.size);
                 inner.journal.record_for(account, Event::FileOperation(event));
             }
         });
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn watch_beyond_the_limit_ends_the_oldest() {
+        let watches = Watches::<2>::new();
+        let begun = [watches.begin(), watches.begin(), watches.begin()];
+
+        let has_ended = begun.map(|watch| watch.now_or_never().is_some());
+        assert_eq!(has_ended, [true, false, false]);
     }
 }

@@ -4,7 +4,7 @@
 
 use argosy_delivery::Fault;
 use argosy_model::clock::UnixMillis;
-use argosy_model::path::VirtualPath;
+use argosy_model::path::{MAX_COMPONENT_BYTES, VirtualPath};
 use argosy_vfs::ASIDE_PREFIX;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
@@ -30,9 +30,18 @@ pub(crate) fn is_aside(name: &[u8]) -> bool {
     aside_prefix(name).is_some()
 }
 
-/// Returns whether `name` has the form of that of a [`WatchedFile`].
-pub(crate) fn is_watched(name: &[u8]) -> bool {
-    AsideName::parse(name).is_some_and(|name| name.start.contains('.'))
+/// Returns what `name` says, if it has the form of that of a [`WatchedFile`]. Does not check its signature.
+pub(crate) fn watch_of(name: &[u8]) -> Option<Watch> {
+    AsideName::parse(name)?.watch()
+}
+
+/// Returns the end of `name` that fits into `room` bytes, and starts with a whole character.
+fn shortened(name: &[u8], room: usize) -> &[u8] {
+    let Some(excess @ 1..) = name.len().checked_sub(room) else {
+        return name;
+    };
+    let is_within_character = |byte: &&u8| **byte & 0xc0 == 0x80;
+    &name[excess + name[excess..].iter().take(3).take_while(is_within_character).count()..]
 }
 
 struct AsideName<'a> {
@@ -57,6 +66,23 @@ impl<'a> AsideName<'a> {
             original: parts.next()?,
         })
     }
+
+    fn watch(&self) -> Option<Watch> {
+        let mut numbers = self.start.split('.').skip(1);
+        Some(Watch {
+            size: numbers.next()?.parse().ok()?,
+            until: UnixMillis(numbers.next()?.parse().ok()?),
+        })
+    }
+}
+
+/// What a [`WatchedFile`] is watched for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Watch {
+    /// The number of bytes that the transfer has taken.
+    pub size: u64,
+    /// When the file is deleted, unless it has grown.
+    pub until: UnixMillis,
 }
 
 /// A source that a transfer is done with, and deletes later, because its program may only have stalled.
@@ -64,12 +90,10 @@ impl<'a> AsideName<'a> {
 pub struct WatchedFile {
     /// Where it is.
     pub path: VirtualPath,
-    /// Where it was.
+    /// Where it was. A name that leaves no room for the ID has lost its beginning.
     pub original: VirtualPath,
-    /// The number of bytes that the transfer has taken.
-    pub size: u64,
-    /// When it is deleted, unless it has grown.
-    pub until: UnixMillis,
+    /// What its name says.
+    pub watch: Watch,
 }
 
 impl EndpointContext {
@@ -89,10 +113,14 @@ impl EndpointContext {
         Some((name, original))
     }
 
+    fn new_aside_start(&self) -> Result<String, Fault> {
+        let id = self.new_id()?;
+        Ok([&self.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat())
+    }
+
     /// Returns a new ID under which `path` can be set aside, or `None` before the transfer has its secret.
     pub(super) fn new_aside_id(&self, path: &VirtualPath) -> Result<Option<String>, Fault> {
-        let id = self.new_id()?;
-        let start = [&self.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat();
+        let start = self.new_aside_start()?;
         Ok(self.sign_aside(&start, path).map(|signature| start + &signature))
     }
 
@@ -102,31 +130,28 @@ impl EndpointContext {
         Some((original, [name.prefix, name.start, name.signature].concat()))
     }
 
-    /// Plans to watch the file of `size` bytes that is set aside at `path`. Returns `None` if its name gets too long.
-    pub(super) fn plan_watch(&self, path: &VirtualPath, size: u64, until: UnixMillis) -> Option<WatchedFile> {
-        let (name, original) = self.verify_aside(path)?;
-        let start = format!("{}.{size}.{}.", name.start, until.0);
+    /// Plans to watch the source `path`, which is set aside under the ID `aside` if it has one.
+    pub(super) fn plan_watch(&self, path: &VirtualPath, aside: Option<&str>, watch: Watch) -> Option<WatchedFile> {
+        let prefix = aside.and_then(|id| aside_prefix(id.as_bytes())).unwrap_or(ASIDE_PREFIX);
+        let start = format!("{}.{}.{}.", self.new_aside_start().ok()?, watch.size, watch.until.0);
 
-        let id = format!("{}{start}{}-", name.prefix, self.sign_aside(&start, &original)?);
-        let path = path.parent()?.join(&[id.as_bytes(), name.original].concat()).ok()?;
-        Some(WatchedFile {
-            path,
-            original,
-            size,
-            until,
-        })
+        let room = MAX_COMPONENT_BYTES - prefix.len() - start.len() - SIGNATURE_DIGITS - "-".len();
+        let name = shortened(path.file_name()?, room);
+        let folder = path.parent()?;
+        let original = folder.join(name).ok()?;
+
+        let id = format!("{prefix}{start}{}-", self.sign_aside(&start, &original)?);
+        let path = folder.join(&[id.as_bytes(), name].concat()).ok()?;
+        Some(WatchedFile { path, original, watch })
     }
 
     /// Returns the file at `path`, if this transfer watches it.
     pub fn parse_watched(&self, path: &VirtualPath) -> Option<WatchedFile> {
         let (name, original) = self.verify_aside(path)?;
-        let mut numbers = name.start.split('.').skip(1);
-
         Some(WatchedFile {
             path: path.clone(),
             original,
-            size: numbers.next()?.parse().ok()?,
-            until: UnixMillis(numbers.next()?.parse().ok()?),
+            watch: name.watch()?,
         })
     }
 }
@@ -137,23 +162,49 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn name_is_recognized_only_as_it_was_signed() {
+    const WATCH: Watch = Watch {
+        size: 17,
+        until: UnixMillis(99),
+    };
+
+    fn context() -> EndpointContext {
         let run = EndpointContext::new("t", 1, PathBuf::new(), PathBuf::new());
         run.set_secret(b"secret");
-        let path = |text: &str| VirtualPath::parse(text.as_bytes()).unwrap();
+        run
+    }
 
+    fn path(text: &str) -> VirtualPath {
+        VirtualPath::parse(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn name_of_any_length_can_be_watched_and_keeps_its_end() {
+        let run = context();
+        for start in ["a".repeat(251), "é".repeat(125), "€".repeat(83), "😀".repeat(62)] {
+            let name = format!("{start}.csv");
+            let planned = run.plan_watch(&path(&format!("/in/{name}")), None, WATCH).unwrap();
+
+            let original = run.parse_watched(&planned.path).unwrap().original;
+            let end = str::from_utf8(original.file_name().unwrap()).unwrap();
+            assert!(name.ends_with(end) && end.len() > 170, "{end}");
+        }
+    }
+
+    #[test]
+    fn name_is_recognized_only_as_it_was_signed() {
+        let run = context();
         for name in ["a", "a-1.2.3.-b.csv", "-", "é"] {
             let original = path(&format!("/in/{name}"));
             let id = run.new_aside_id(&original).unwrap().unwrap();
             let aside = path(&format!("/in/{ASIDE_PREFIX}{id}-{name}"));
             assert_eq!(run.parse_aside(&aside).unwrap().0, original);
-            assert!(run.parse_watched(&aside).is_none() && !is_watched(aside.file_name().unwrap()));
+            assert!(run.parse_watched(&aside).is_none() && watch_of(aside.file_name().unwrap()).is_none());
 
-            let planned = run.plan_watch(&aside, 17, UnixMillis(99)).unwrap().path;
+            let planned = run.plan_watch(&original, None, WATCH).unwrap().path;
             let watched = run.parse_watched(&planned).unwrap();
-            assert_eq!((watched.original, watched.size, watched.until.0), (original, 17, 99));
-            assert!(run.parse_aside(&planned).is_none() && is_watched(planned.file_name().unwrap()));
+            assert_eq!((watched.original, watched.watch), (original, WATCH));
+            assert!(run.parse_aside(&planned).is_none());
+            assert_eq!(watch_of(planned.file_name().unwrap()), Some(WATCH));
 
             let forged = planned.to_string().replace(".17.99.", ".17.1.");
             assert!(run.parse_watched(&path(&forged)).is_none());

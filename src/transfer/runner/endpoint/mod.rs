@@ -28,8 +28,8 @@ use argosy_vfs::{Endpoint, FileVersion, VfsError};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 
-pub use self::aside::WatchedFile;
-pub(crate) use self::aside::{is_aside, is_watched};
+pub use self::aside::{Watch, WatchedFile};
+pub(crate) use self::aside::{is_aside, watch_of};
 use self::copies::Downloads;
 pub use self::copies::{CopyPlace, Salvaged, SharedPlace, SourceCopies, copy_name};
 pub use self::destination::{Destination, Handle};

@@ -16,7 +16,7 @@ use argosy_util::error::Message;
 use argosy_vfs::{ASIDE_PREFIX, Endpoint, FileVersion, Move, VfsError};
 use futures_util::FutureExt;
 
-use super::aside::{VISIBLE_ASIDE_PREFIX, WatchedFile, is_aside};
+use super::aside::{VISIBLE_ASIDE_PREFIX, Watch, WatchedFile, is_aside};
 use super::identity::{Expected, Identity};
 use super::{
     CopyPlace, Destination, EndpointContext, MAX_NAME_ATTEMPTS, OrFault, SourceCopies, StoredFile, decode_version,
@@ -119,15 +119,39 @@ impl SourcePath {
         self.watched.get()
     }
 
-    /// Gives the file of `size` bytes that is set aside at `path` the name of a watched one, if it is to be that.
-    async fn start_watch(&self, path: &VirtualPath, size: u64) -> Option<&WatchedFile> {
-        let file = self.run.plan_watch(path, size, self.watch_end?)?;
+    /// Gives the file the name of a watched one, if it is to be that and its storage allows it. Returns whether it has.
+    async fn start_watch(&self, aside: Option<&str>, size: u64) -> Result<bool, Fault> {
+        let Some(until) = self.watch_end else {
+            return Ok(false);
+        };
+        if !self.can_set_aside() {
+            return Ok(false);
+        }
+
+        let Some(file) = self.run.plan_watch(&self.path, aside, Watch { size, until }) else {
+            return Err(Fault::new(
+                FaultKind::Failed,
+                "failed to choose a name under which the source is kept",
+            ));
+        };
+
         let how = Move {
             is_unused: true,
             version: None,
         };
-        self.endpoint.rename(path, &file.path, how).await.ok()?;
-        Some(self.watched.get_or_init(|| file))
+        match self.endpoint.rename(&self.locate(aside)?, &file.path, how).await {
+            Ok(()) => Ok(self.watched.set(file).is_ok()),
+            Err(VfsError::NotFound) => Ok(false),
+            Err(VfsError::Unsupported(_) | VfsError::StorageDenied(_) | VfsError::InvalidName(_))
+                if aside.is_none() =>
+            {
+                Ok(false)
+            }
+            Err(error) => {
+                let hint = "if the server does not allow this rename, have the sender use a marker, or change the transfer's `after`";
+                Err(self.rename_fault(error, hint).await)
+            }
+        }
     }
 
     /// Returns whether a file that has failed leaves the source.
@@ -317,7 +341,7 @@ impl SourcePath {
             }
         }
 
-        if self.start_watch(&path, parsed.size).boxed().await.is_some() {
+        if !is_copy && self.start_watch(aside, parsed.size).boxed().await? {
             return self.copies.remove_only_copy().await;
         }
 

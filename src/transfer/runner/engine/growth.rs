@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
+use argosy_delivery::Fault;
 use argosy_model::catalog::StoragePath;
 use argosy_model::path::VirtualPath;
-use argosy_storage::Attributes;
+use argosy_storage::{Attributes, Restriction};
+use argosy_util::error::Message;
 use argosy_vfs::{Endpoint, FileVersion, Keep, Move, VfsError};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
@@ -20,19 +23,23 @@ use super::TransferRun;
 use super::config::Config;
 use super::ledger::FileKey;
 use super::queue::Work;
+use super::triggers::Request;
 use crate::endpoint::identity::file_attributes;
-use crate::endpoint::{MAX_NAME_ATTEMPTS, WatchedFile, numbered};
-use crate::select::{MAX_WATCHED_FILES, Scan, SourceFile};
+use crate::endpoint::{MAX_NAME_ATTEMPTS, Obstacle, WatchedFile, numbered};
+use crate::select::{Scan, SourceFile};
 
-/// Maximum number of moved files that a run watches.
-const MAX_MOVED_FILES: usize = 1_000;
+/// Maximum number of the files that it has set aside which a run remembers.
+const MAX_REMEMBERED_FILES: usize = if cfg!(test) { 2 } else { 10_000 };
 
 /// A file of another program that has been delivered, and moved within its storage.
-struct MovedFile {
+pub(super) struct MovedFile {
     original: VirtualPath,
     size: u64,
     target: StoragePath,
 }
+
+/// The watches of moved files. Each ends with its file if that has grown.
+pub(super) type GrowthWatches = FuturesUnordered<BoxFuture<'static, Option<(MovedFile, Attributes)>>>;
 
 /// The files that a run has taken from programs that may not have finished them.
 #[derive(Default)]
@@ -40,15 +47,8 @@ pub(super) struct TakenFiles {
     /// The moved files that are yet to be watched.
     moved: Mutex<Vec<MovedFile>>,
     has_moved: Notify,
-    set_aside: Mutex<SetAside>,
-}
-
-#[derive(Default)]
-struct SetAside {
-    /// Scans find these too, except on a server that does not list names with a leading dot.
-    files: BTreeMap<VirtualPath, WatchedFile>,
-    /// Whether the last scan has failed to delete one.
-    is_stuck: bool,
+    /// Scans find these too, except on a server that does not list names with a leading dot, or in an earlier date's folder.
+    set_aside: Mutex<BTreeMap<VirtualPath, WatchedFile>>,
 }
 
 impl TakenFiles {
@@ -62,80 +62,101 @@ impl TakenFiles {
     }
 
     pub(super) fn add_set_aside(&self, file: WatchedFile) {
-        self.set_aside.lock().files.insert(file.path.clone(), file);
+        let mut set_aside = self.set_aside.lock();
+        if set_aside.len() < MAX_REMEMBERED_FILES {
+            set_aside.insert(file.path.clone(), file);
+        }
     }
+}
 
-    /// Returns whether another file can be set aside. If not, it is deleted at once, and a failure of that raises an alert.
-    pub(super) fn has_room(&self) -> bool {
-        let set_aside = self.set_aside.lock();
-        !set_aside.is_stuck && set_aside.files.len() < MAX_WATCHED_FILES
+impl MovedFile {
+    async fn watch(self, source: Endpoint) -> Option<(Self, Attributes)> {
+        let grown = source.await_growth(&self.target.path, self.size).await?;
+        Some((self, grown))
     }
 }
 
 impl TransferRun {
-    /// Watches the files that are moved for as long as `config` applies.
-    pub(super) async fn watch_growth(&self, config: &Config) -> Infallible {
-        let mut watches = FuturesUnordered::new();
+    /// Adds the files that are moved to `watches`, which outlive `config`, and reports those that grow.
+    pub(super) async fn watch_growth(&self, config: &Config, watches: &mut GrowthWatches) -> Infallible {
         loop {
             tokio::select! {
                 () = self.taken.has_moved.notified() => {
+                    let Ok(source) = config.source_endpoint() else { continue };
                     let files = std::mem::take(&mut *self.taken.moved.lock());
                     let files = files.into_iter().filter(|file| file.target.storage == *config.source_storage());
-                    let room = MAX_MOVED_FILES - watches.len();
-                    watches.extend(files.take(room).map(|file| self.watch_moved(config, file).boxed()));
+                    watches.extend(files.map(|file| file.watch(source.clone()).boxed()));
                 }
-                Some(()) = watches.next() => {}
+                Some(outcome) = watches.next() => {
+                    if let Some((file, grown)) = outcome {
+                        self.report_growth(config, &file, &grown).boxed().await;
+                    }
+                }
             }
         }
     }
 
-    async fn watch_moved(&self, config: &Config, file: MovedFile) {
-        let Ok(source) = config.source_endpoint() else { return };
-        let Some(grown) = source.await_growth(&file.target.path, file.size).await else {
+    async fn report_growth(&self, config: &Config, file: &MovedFile, grown: &Attributes) {
+        if file.target.storage == *config.source_storage()
+            && config.selector.watches(&file.original)
+            && let Ok(source) = config.source_endpoint()
+            && self.bring_back(config, source, file, grown).await.is_ok()
+        {
             return;
-        };
-
-        if self.bring_back(config, source, &file, &grown).await.is_err() {
-            let reason = format!(
-                "its program continued to write after its delivery; all of it is in {}",
-                file.target
-            );
-            let location = StoragePath::new(config.source_storage(), &file.original);
-            self.record_loss(config, location, grown.size, reason);
         }
+
+        let reason = format!(
+            "its program continued to write after its delivery; all of it is in {}",
+            file.target
+        );
+        let location = StoragePath::new(&file.target.storage, &file.original);
+        self.record_loss(config, location, grown.size, reason);
     }
 
     /// Brings back the files that are set aside and have grown, and deletes those whose time has ended.
-    pub(super) async fn review_set_aside(&self, config: &Config, source: &Endpoint, scan: &mut Scan) {
-        let mut sizes = BTreeMap::new();
-        for listed in std::mem::take(&mut scan.watched_files) {
-            match self.endpoints.parse_watched(&listed.path) {
-                Some(file) => self.taken.add_set_aside(file),
-                None => scan.ignored.add(&listed.path, "was not set aside by this transfer"),
+    ///
+    /// Returns why that has failed for one of them. The next scan tries again.
+    pub(super) async fn review_set_aside(&self, config: &Config, source: &Endpoint, scan: &mut Scan) -> Option<Fault> {
+        let now = self.node.clock.now();
+        let mut due = self.taken.set_aside.lock().clone();
+        if !due.is_empty() {
+            scan.snapshot = None;
+        }
+        due.retain(|_, file| file.watch.until <= now);
+
+        for path in std::mem::take(&mut scan.due_files) {
+            match self.endpoints.parse_watched(&path) {
+                Some(file) => _ = due.insert(path, file),
+                None => scan.ignored.add(&path, "was not set aside by this transfer"),
             }
-            sizes.insert(listed.path, listed.version.size);
         }
 
-        let now = self.node.clock.now();
-        let is_due = |file: &&WatchedFile| file.until <= now || sizes.get(&file.path) > Some(&file.size);
-        let due = Vec::from_iter(self.taken.set_aside.lock().files.values().filter(is_due).cloned());
-
-        let mut reviews = stream::iter(due)
+        let mut reviews = stream::iter(due.into_values())
             .map(|file| async move { (self.review(config, source, &file).await, file.path) }.boxed())
             .buffer_unordered(config.spec.parallel as usize);
-        let mut is_stuck = false;
+        let mut fault = None;
+        let mut has_progress = false;
         while let Some((result, path)) = reviews.next().await {
             match result {
-                Ok(true) => _ = self.taken.set_aside.lock().files.remove(&path),
+                Ok(true) => {
+                    self.taken.set_aside.lock().remove(&path);
+                    has_progress = true;
+                }
                 Ok(false) => {}
                 Err(error) => {
-                    is_stuck = true;
-                    let reason = format!("was taken, and could not be deleted or put back: {error}");
-                    scan.ignored.add(&path, &reason);
+                    scan.ignored
+                        .add(&path, "was delivered, and could not be deleted or put back");
+                    let text = format!("failed to delete a source that was delivered, or to put it back: {error}");
+                    let message = Message::hinted(text, Restriction::NoDelete.hint());
+                    fault = Some(Obstacle::untyped(message.to_string()).into_fault(message));
                 }
             }
         }
-        self.taken.set_aside.lock().is_stuck = is_stuck;
+
+        if has_progress && scan.has_more_due_files {
+            self.requests.add(Request::Scan);
+        }
+        fault
     }
 
     /// Returns whether `file` needs no further review.
@@ -144,19 +165,19 @@ impl TransferRun {
             return Ok(true);
         };
 
-        if found.size > file.size {
+        if found.size > file.watch.size {
             if !source.is_finished(&file.path, found.size).await {
                 return Ok(false);
             }
             let moved = MovedFile {
                 original: file.original.clone(),
-                size: file.size,
+                size: file.watch.size,
                 target: StoragePath::new(config.source_storage(), &file.path),
             };
             return self.bring_back(config, source, &moved, &found).await.map(|()| true);
         }
 
-        if self.node.clock.now() < file.until || source.has_writer(&file.path).await {
+        if self.node.clock.now() < file.watch.until || source.has_writer(&file.path).await {
             return Ok(false);
         }
         let version = FileVersion::of(&found);

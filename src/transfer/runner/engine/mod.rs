@@ -241,6 +241,7 @@ impl TransferRun {
         let mut outages = self.load_outages().await?;
         // The tasks are kept outside the loop, because files in flight outlive an edit of the configuration.
         let mut tasks = JoinSet::new();
+        let mut growth = growth::GrowthWatches::new();
         while let Some(config) = Config::load(self).await?.map(Arc::new) {
             self.load_batch().await?;
             self.adopt(&config);
@@ -257,7 +258,7 @@ impl TransferRun {
                 never = self.remove_orphans(&config, &mut needed) => match never {},
                 never = self.replicate_outages(&mut outages) => match never {},
                 never = self.watch_stranded(&config) => match never {},
-                never = self.watch_growth(&config) => match never {},
+                never = self.watch_growth(&config, &mut growth) => match never {},
             }
         }
         Ok(())

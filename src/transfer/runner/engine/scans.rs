@@ -191,14 +191,9 @@ impl TransferRun {
             self.create_source(config).await?;
         }
 
-        let fault = scan_fault(config, &result).await?;
+        let mut fault = scan_fault(config, &result).await?;
         timetable.scanned(result.as_ref());
-        match fault {
-            Some(fault) => self.note_outage(config, Dependency::Scan, storage, &fault),
-            None => self.note_available(&Dependency::Scan),
-        }
 
-        let mut snapshot = None;
         if let Ok(scan) = &mut result {
             for aside in &scan.aside_files {
                 let Some((path, id)) = self.endpoints.parse_aside(aside) else {
@@ -218,9 +213,17 @@ impl TransferRun {
             }
 
             self.queue.end_scan(scan);
-            self.review_set_aside(config, config.source_endpoint()?, scan)
-                .boxed()
-                .await;
+            let review = self.review_set_aside(config, config.source_endpoint()?, scan);
+            fault = fault.or(review.boxed().await);
+        }
+
+        match fault {
+            Some(fault) => self.note_outage(config, Dependency::Scan, storage, &fault),
+            None => self.note_available(&Dependency::Scan),
+        }
+
+        let mut snapshot = None;
+        if let Ok(scan) = &mut result {
             if scan.waiting.count == 0 {
                 snapshot = scan.snapshot.take();
             }

@@ -41,7 +41,6 @@ pub(crate) use self::readers::{Readers, is_partner_route};
 use self::scan::Sightings;
 pub use self::scan::{Notes, Scan};
 pub(crate) use self::stranded::{Mismatch, StrandedFile, StrandedFiles};
-pub(crate) use self::walk::MAX_WATCHED_FILES;
 use self::walk::SourceTree;
 pub use self::watch::SourceWatcher;
 #[cfg(test)]

@@ -11,7 +11,7 @@ use argosy_model::path::VirtualPath;
 use argosy_vfs::Handover;
 
 use super::marker::QUIET_MILLIS;
-use super::walk::Listed;
+use super::walk::{Listed, MAX_DUE_FILES};
 use super::{Marker, ScanError, Selector, Snapshot, SourceFile, SourceKind, StrandedFiles};
 
 /// Maximum number of files that a scan returns.
@@ -78,8 +78,10 @@ pub struct Scan {
     pub problem: Option<String>,
     /// Source files that were set aside for removal, by any transfer.
     pub aside_files: Vec<VirtualPath>,
-    /// Source files that any transfer keeps aside in case they grow.
-    pub watched_files: Vec<SourceFile>,
+    /// The first of the files that any transfer keeps aside in case they grow, and that have grown or whose time has ended.
+    pub due_files: Vec<VirtualPath>,
+    /// Whether `due_files` is full.
+    pub(crate) has_more_due_files: bool,
     /// When the files that have changed recently will be stable.
     pub(crate) stable_at: Option<UnixMillis>,
     /// Whether another scan is needed once `files` are done.
@@ -208,7 +210,8 @@ impl Selector {
         } = collector;
         scan.problem = findings.problem;
         scan.aside_files = findings.aside_files;
-        scan.watched_files = findings.watched_files;
+        scan.has_more_due_files = findings.due_files.len() == MAX_DUE_FILES;
+        scan.due_files = findings.due_files;
         scan.is_source_missing = findings.is_source_missing;
 
         // A file that was not listed may come first.
@@ -242,7 +245,7 @@ impl Selector {
 
         // Markers expire, and the files of a retention become old enough.
         let depends_on_time = (self.marker.is_some() || self.is_retention) && findings.snapshot.has_entries();
-        let has_aside_files = !scan.aside_files.is_empty() || !scan.watched_files.is_empty();
+        let has_aside_files = !scan.aside_files.is_empty() || findings.has_watched_files;
         let has_work = scan.pending > 0 || scan.recheck_at.is_some() || has_aside_files;
         if scan.problem.is_none() && !has_work && !depends_on_time {
             scan.snapshot = Some(findings.snapshot);

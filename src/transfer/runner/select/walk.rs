@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::marker::{FolderMarkers, MAX_LONE_MARKERS, Marker};
 use super::{Mismatch, RESERVED_PREFIX, ScanError, Selector, Snapshot, SourceFile, SourceKind, is_file};
-use crate::endpoint::{is_aside, is_watched};
+use crate::endpoint::{is_aside, watch_of};
 
 /// Maximum number of levels of subfolders.
 pub(super) const MAX_DEPTH: usize = 32;
@@ -28,8 +28,8 @@ const MAX_QUEUE_BYTES: usize = 16 << 20;
 const MAX_STORAGE_FAILURES: usize = 10;
 /// Maximum number of interrupted removals that one scan reports.
 const MAX_ASIDE_FILES: usize = 1_000;
-/// Maximum number of files that a transfer keeps aside in case they grow.
-pub(crate) const MAX_WATCHED_FILES: usize = 10_000;
+/// Maximum number of watched files that one scan reports as due. The next scan follows at once.
+pub(super) const MAX_DUE_FILES: usize = if cfg!(test) { 4 } else { 10_000 };
 const BATCH_ENTRIES: usize = 1024;
 
 /// The operations on the source storage.
@@ -78,7 +78,9 @@ pub(super) struct Findings {
     /// Whether there are subfolders, and `recursive` is off.
     pub(super) has_unlisted_folders: bool,
     pub(super) aside_files: Vec<VirtualPath>,
-    pub(super) watched_files: Vec<SourceFile>,
+    pub(super) has_watched_files: bool,
+    /// The watched files that have grown, or whose time has ended.
+    pub(super) due_files: Vec<VirtualPath>,
     pub(super) lone_markers: Vec<SourceFile>,
     pub(super) snapshot: Snapshot,
 }
@@ -215,9 +217,11 @@ impl Walk<'_> {
 
         let unusable = self.list(folder, |walk, path, attributes| {
             let name = path.file_name().unwrap_or_default();
-            let reason = if is_watched(name) {
-                if walk.findings.watched_files.len() < MAX_WATCHED_FILES {
-                    walk.findings.watched_files.push(SourceFile::new(path, attributes));
+            let reason = if let Some(watch) = watch_of(name) {
+                walk.findings.has_watched_files = true;
+                let is_due = attributes.size > watch.size || watch.until <= selector.clock.now();
+                if is_due && walk.findings.due_files.len() < MAX_DUE_FILES {
+                    walk.findings.due_files.push(path);
                 }
                 return;
             } else if is_aside(name) {

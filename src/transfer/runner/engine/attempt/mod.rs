@@ -151,7 +151,7 @@ impl<'a> Attempt<'a> {
             recipient: OnceLock::new(),
             members: Members::default(),
         };
-        if attempt.may_grow() && run.taken.has_room() {
+        if attempt.may_grow() {
             attempt.source.set_watch_end(run.node.clock.now() + GROWTH_TIME);
         }
         attempt.restore_recipient();

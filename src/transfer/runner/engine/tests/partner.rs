@@ -588,7 +588,7 @@ struct Order {
 }
 
 fn is_watched(path: &str) -> bool {
-    crate::endpoint::is_watched(argosy_storage::names::split(path.as_bytes()).1)
+    crate::endpoint::watch_of(argosy_storage::names::split(path.as_bytes()).1).is_some()
 }
 
 impl Order {

@@ -129,7 +129,7 @@ async fn source_is_deleted_once_it_has_not_changed_for_an_hour() {
 }
 
 #[tokio::test]
-async fn server_that_refuses_a_late_deletion_makes_the_next_file_fail() {
+async fn server_that_refuses_a_late_deletion_is_reported_and_later_files_are_still_watched() {
     let server = stalling_server();
     server.disk().denies_deletion = true;
     server.create("in/a", "1");
@@ -138,8 +138,72 @@ async fn server_that_refuses_a_late_deletion_makes_the_next_file_fail() {
     let (run, _work) = fixture.start();
     scan_until(&run, "the delivery", || run.report().completed == 1).await;
     server.clock.set(server.clock.now() + argosy_vfs::GROWTH_TIME);
-    scan_until(&run, "the note", || run.report().ignored_files.len() == 1).await;
+    scan_until(&run, "the outage", || run.report().source_error.is_some()).await;
+    assert_eq!(fixture.count("transfer-blocked"), 1);
 
-    server.create("in/b", "2");
+    let file = server.create("in/b", "first");
+    scan_until(&run, "the next delivery", || run.report().completed == 2).await;
+    server.append(&file, " and last");
+    scan_until(&run, "the report", || run.report().failed == 1).await;
+
+    server.disk().denies_deletion = false;
+    scan_until(&run, "the recovery", || run.report().source_error.is_none()).await;
+    assert_eq!(server.read("in"), ["b=first and last"]);
+}
+
+#[tokio::test]
+async fn any_number_of_sources_is_watched() {
+    let server = stalling_server();
+    let files = Vec::from_iter((10..30).map(|number| server.create(&format!("in/{number}"), "first")));
+    let mut fixture = pulling_from(&server, json!({}));
+
+    let (run, _work) = fixture.start();
+    scan_until(&run, "the deliveries", || run.report().completed == 20).await;
+    server.append(&files[19], " and last");
+    scan_until(&run, "the report", || run.report().failed == 1).await;
+
+    // The scans that one scan cannot finish follow by themselves.
+    server.clock.set(server.clock.now() + argosy_vfs::GROWTH_TIME);
+    run.request_scan();
+    eventually("the deletions", || {
+        server.clock.set(server.clock.now() + Duration::from_millis(100));
+        server.read("in") == ["29=first and last"]
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn source_whose_name_has_no_room_for_an_id_is_watched() {
+    let server = stalling_server();
+    let file = server.create(&format!("in/{}.csv", "n".repeat(230)), "first");
+    let mut fixture = pulling_from(&server, json!({}));
+
+    let (run, _work) = fixture.start();
+    scan_until(&run, "the delivery", || run.report().completed == 1).await;
+    server.append(&file, " and last");
+    scan_until(&run, "the report", || run.report().failed == 1).await;
+
+    let remaining = server.read("in");
+    assert!(
+        matches!(&remaining[..], [file] if file.starts_with('n') && file.ends_with(".csv=first and last")),
+        "{remaining:?}"
+    );
+}
+
+#[tokio::test]
+async fn source_is_not_deleted_if_its_watch_cannot_begin() {
+    let server = stalling_server();
+    // The name of a watched file holds its size.
+    server.disk().refused_names = Some(".5.");
+    server.create("in/a", "first");
+    let mut fixture = pulling_from(&server, json!({"retry": {"max_attempts": 1}}));
+
+    let (run, _work) = fixture.start();
     scan_until(&run, "the failure", || run.report().failed == 1).await;
+    let remaining = server.read("in");
+    assert!(
+        matches!(&remaining[..], [file] if file.ends_with("a=first")),
+        "{remaining:?}"
+    );
+    assert_eq!(fixture.read("files/out"), ["a=first"]);
 }
