@@ -100,7 +100,8 @@ impl SharedLimit {
     /// Creates `total` places, of which one party can hold `share`.
     pub fn new(total: usize, share: usize) -> Self {
         let unreserved = total - total.div_ceil(4);
-        debug_assert!(share < unreserved, "one party could exclude the others");
+        // One party must not be able to exclude the others.
+        let share = share.min(unreserved.saturating_sub(1)).max(1);
         Self {
             total,
             share,

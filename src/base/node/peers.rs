@@ -203,7 +203,7 @@ impl PeerRouter {
             })
         });
         let previous = self.0.insert(name, Handler { may_wait, run });
-        debug_assert!(previous.is_none(), "duplicate peer route {name}");
+        assert!(previous.is_none(), "duplicate peer route {name}");
     }
 }
 

@@ -191,7 +191,7 @@ impl Supervisor {
             last_error: None,
         };
         let previous = self.workers.lock().insert(name, status);
-        debug_assert!(previous.is_none(), "duplicate worker name {name}");
+        assert!(previous.is_none(), "duplicate worker name {name}");
         tokio::spawn(self.clone().supervise(name, stop, run))
     }
 

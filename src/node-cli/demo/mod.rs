@@ -373,7 +373,10 @@ impl Demo {
             ("dir", Some(shell_quote(&self.dir.to_string_lossy()))),
             ("admin", Some(self.address(1, ADMIN_PORT).port().to_string())),
             ("password", Some(password.trim().to_owned())),
-            ("build-note", cfg!(debug_assertions).then(|| BUILD_NOTE.to_owned())),
+            (
+                "build-note",
+                (env!("ARGOSY_PROFILE") == "debug").then(|| BUILD_NOTE.to_owned()),
+            ),
             ("stuck-order", has_stuck_order.then(String::new)),
             ("own-ports", has_own_ports.then(String::new)),
             ("own-addresses", (!has_own_ports).then(String::new)),

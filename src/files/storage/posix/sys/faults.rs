@@ -50,7 +50,7 @@ impl Faults {
     }
 
     /// Makes every fsync of this process return at once. It is still counted, and its fault point is still reached.
-    /// Has no effect in a release build.
+    /// Only tests call this.
     pub fn skip_fsync() {
         SKIP_FSYNC.store(true, std::sync::atomic::Ordering::Relaxed);
     }

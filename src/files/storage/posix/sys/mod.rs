@@ -475,7 +475,7 @@ pub(super) fn rename_no_replace(
 
 /// Flushes a file or folder to stable storage.
 pub(super) fn fsync(fd: impl AsFd) -> rustix::io::Result<()> {
-    if cfg!(debug_assertions) && faults::SKIP_FSYNC.load(std::sync::atomic::Ordering::Relaxed) {
+    if faults::SKIP_FSYNC.load(std::sync::atomic::Ordering::Relaxed) {
         return Ok(());
     }
     os::fsync(fd.as_fd())
