@@ -2,12 +2,14 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::thread;
 
 use argosy_chaos::invariants::Violation;
 use argosy_chaos::output::{EXIT_CODES, OverallResult, print_findings};
 use argosy_chaos::sim::{Plan, Scenario, SearchConfig, search, transfers, uploads};
 use argosy_cluster::sim::HarnessError;
 use clap::{Parser, Subcommand};
+use parking_lot::Mutex;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -63,21 +65,26 @@ struct Seeds {
     /// Run only this seed
     #[arg(long)]
     seed: Option<u64>,
+    /// Number of threads
+    #[arg(long, default_value_t = 2)]
+    jobs: usize,
 }
 
 fn main() -> ExitCode {
     let overall = match Arguments::parse().mode {
         Mode::Sim(sim) => run_seeds(&sim),
         Mode::SimTransfers(seeds) => {
-            let mut total = transfers::Report::default();
-            let run = |seed| transfers::run(&transfers::Plan::new(seed)).map(|report| total.add(report));
+            let total = Mutex::new(transfers::Report::default());
+            let run = |seed| transfers::run(&transfers::Plan::new(seed)).map(|report| total.lock().add(report));
             let overall = seeds.run("sim-transfers", run);
+            let total = total.into_inner();
             overall.max(seeds.conclude(&total, total.check_coverage()))
         }
         Mode::SimUploads(seeds) => {
-            let mut total = uploads::Report::default();
-            let run = |seed| uploads::run(&uploads::Plan::new(seed)).map(|report| total.add(report));
+            let total = Mutex::new(uploads::Report::default());
+            let run = |seed| uploads::run(&uploads::Plan::new(seed)).map(|report| total.lock().add(report));
             let overall = seeds.run("sim-uploads", run);
+            let total = total.into_inner();
             overall.max(seeds.conclude(&total, total.check_coverage()))
         }
     };
@@ -129,16 +136,28 @@ fn run_seeds(sim: &SimArgs) -> OverallResult {
 
 impl Seeds {
     /// Calls `run` with each seed, and prints the violations with the command that replays them.
-    fn run(&self, mode: &str, mut run: impl FnMut(u64) -> Result<(), Vec<Violation>>) -> OverallResult {
-        let mut overall = OverallResult::Passed;
-        for seed in self.seed.map_or(1..=self.seeds, |seed| seed..=seed) {
-            if let Err(violations) = run(seed) {
-                println!("seed {seed} failed; replay: cargo run -p argosy-chaos -- {mode} --seed {seed}");
-                print_findings(&violations, &[]);
-                overall = OverallResult::Violated;
+    fn run(&self, mode: &str, run: impl Fn(u64) -> Result<(), Vec<Violation>> + Sync) -> OverallResult {
+        let seeds = Mutex::new(self.seed.map_or(1..=self.seeds, |seed| seed..=seed));
+        let next_seed = || seeds.lock().next();
+        let overall = Mutex::new(OverallResult::Passed);
+
+        let work = || {
+            while let Some(seed) = next_seed() {
+                if let Err(violations) = run(seed) {
+                    let mut overall = overall.lock();
+                    println!("seed {seed} failed; replay: cargo run -p argosy-chaos -- {mode} --seed {seed}");
+                    print_findings(&violations, &[]);
+                    *overall = OverallResult::Violated;
+                }
             }
-        }
-        overall
+        };
+        thread::scope(|scope| {
+            for _ in 1..self.jobs {
+                scope.spawn(work);
+            }
+            work();
+        });
+        overall.into_inner()
     }
 
     /// Prints the statistics, and whether the seeds have covered too little.

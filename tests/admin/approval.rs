@@ -142,6 +142,7 @@ fn applies_exactly_what_a_second_person_has_reviewed() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn one_person_cannot_get_around_approval() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -73,6 +73,7 @@ fn patch_merges_fields_and_rejects_read_only_ones() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn apply_is_atomic() {
     let shared = shared_cluster();
     let one = Account::new(&shared);

@@ -64,6 +64,7 @@ fn history_survives_restart_and_supports_rollback() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn export_reproduces_catalog_in_empty_cluster() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -55,6 +55,7 @@ fn trust_balancers(cluster: &Cluster, balancers: &[Ipv4Addr]) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn proxy_header_identifies_client_for_history_and_bans() {
     let _guard = concurrent_guard();
     let v1 = b"PROXY TCP4 203.0.113.7 203.0.113.1 4711 443\r\n";
@@ -131,6 +132,7 @@ fn health_port_serves_only_health_checks_even_to_an_owner() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn flood_spares_health_checks_and_follower_which_ends_on_stop() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

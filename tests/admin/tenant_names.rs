@@ -6,6 +6,7 @@ use super::tenants::start;
 use crate::support::{Administrator, concurrent_guard};
 
 #[test]
+#[ignore = "full: slow"]
 fn no_route_lets_a_tenant_take_a_name_without_its_prefix() {
     let _guard = concurrent_guard();
     let cluster = start();

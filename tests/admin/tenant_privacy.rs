@@ -21,6 +21,7 @@ fn transfer(tenant: Option<&str>, from: &str, to: &str, name: &str) -> Value {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn names_in_the_metrics_need_a_token_or_a_network() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -351,6 +351,7 @@ fn ldap_users_follow_access_matrix_on_every_node_and_without_quorum() {
 
 /// The textbook example: one folder, one group with read access and one with full access.
 #[test]
+#[ignore = "full: slow"]
 fn group_changes_apply_to_open_sessions() {
     let shared = shared_cluster();
     let mount = |grants: Value| json!({"mounts": [{"path": "/shared", "storage": "files", "folder": "/textbook", "grants": grants}]});

@@ -85,6 +85,7 @@ fn requires_password_and_key_in_either_order() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn partial_success_does_not_carry_to_other_account() {
     let shared = shared_cluster();
     let alice = account_requiring(&shared, "password+key");
@@ -148,6 +149,7 @@ fn session_closes_when_required_auth_is_tightened() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn openssh_and_asyncssh_complete_two_factor_login() {
     let shared = shared_cluster();
     let account = account_requiring(&shared, "password+key");
@@ -164,6 +166,7 @@ fn openssh_and_asyncssh_complete_two_factor_login() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn accepts_all_key_types_and_rejects_weak_keys() {
     let shared = shared_cluster();
     let mut service = Service::create(&shared, &json!({}));
@@ -242,6 +245,7 @@ fn accepts_all_key_types_and_rejects_weak_keys() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn accepts_security_key_only_for_its_application() {
     let shared = shared_cluster();
     for kind in ["ed25519", "ecdsa"] {
@@ -281,6 +285,7 @@ pub fn sftp_on_terminal(login: &Login, options: &[&str], steps: Value, secrets: 
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn forced_password_change_over_keyboard_interactive() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);

@@ -194,6 +194,7 @@ fn concurrent_guesses_exceed_limit_only_by_in_flight() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn http2_burst_does_not_find_password_of_signed_in_account() {
     let cluster = Cluster::start(1);
     set_throttle(&cluster, json!({"max_failures_per_address": MAX_FAILURES}));

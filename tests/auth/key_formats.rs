@@ -15,6 +15,7 @@ fn shell(folder: &Path, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn accepts_public_keys_from_real_tools() {
     let cluster = shared_cluster();
     let folder = temp_dir();

@@ -194,6 +194,7 @@ fn network_ban_closes_sessions_and_rejects_logins() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn service_admits_and_restricts_listed_accounts_and_groups() {
     let shared = shared_cluster();
     let listed = Account::create(&shared);
@@ -299,6 +300,7 @@ fn account_rate_limit_holds_across_nodes() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn service_enforces_session_and_connection_limits() {
     let shared = shared_cluster();
     let [first, second] = [(), ()].map(|()| Account::create(&shared));
@@ -401,6 +403,7 @@ fn password_must_change_blocks_password_login() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn restrictions_of_inherited_groups_apply_to_members() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);

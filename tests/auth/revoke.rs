@@ -53,6 +53,7 @@ fn revoked_key_closes_sessions_on_all_nodes() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn password_change_closes_password_sessions() {
     let shared = shared_cluster();
     let (mut account, mut clients) = open_three_sessions(&shared, false);
@@ -204,6 +205,7 @@ fn revoked_grant_applies_to_open_sessions_and_transfers() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn grants_are_inherited_deny_wins_and_default_is_deny() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);

@@ -5,6 +5,7 @@ use serde_json::json;
 use crate::support::{Account, Login, shared_cluster, temp_dir};
 
 #[test]
+#[ignore = "full: slow"]
 fn applying_a_file_again_keeps_a_revocation() {
     let shared = shared_cluster();
     let account = Account::new(&shared);

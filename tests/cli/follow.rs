@@ -77,6 +77,7 @@ fn ids(lines: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn cursor_continues_on_any_node_without_gap_or_repetition() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

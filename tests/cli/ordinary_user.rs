@@ -14,6 +14,7 @@ const UID: u32 = 54321;
 const HTTP_PORT: u16 = 8080;
 
 #[test]
+#[ignore = "full: slow"]
 fn node_runs_as_an_ordinary_user() {
     let _guard = concurrent_guard();
     // The user may not be able to reach the target directory, so the binary and the data are in the system's.

@@ -229,6 +229,7 @@ fn exit_codes_distinguish_failure_kinds() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn generates_shell_completions() {
     let home = TempHome::new();
     for shell in ["bash", "zsh", "fish"] {

@@ -118,6 +118,7 @@ fn forge(dir: &Path, from: &str, to: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn history_outlives_its_node_and_tampering_is_named() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::start(3);

@@ -160,6 +160,7 @@ fn tree(folder: &Path) -> BTreeSet<(std::path::PathBuf, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn rehearsal_touches_nothing_and_takes_over_only_from_a_stopped_original() {
     let _guard = concurrent_guard();
     let source = Cluster::start(1);

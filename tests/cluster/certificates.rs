@@ -114,6 +114,7 @@ fn clients_can_trust_either_ca_until_old_one_is_retired() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn custom_admin_certificate_is_presented_only_for_its_names() {
     const CUSTOM: &str = "admin.example.org";
     let _guard = concurrent_guard();

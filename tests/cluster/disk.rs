@@ -10,6 +10,7 @@ use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limi
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
+#[ignore = "full: slow"]
 fn raft_log_fsync_failure_stops_node_without_data_loss() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -32,6 +32,7 @@ fn values_of(report: &Value, check: &str, field: &str) -> Value {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn doctor_finds_real_faults_and_works_without_a_quorum() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

@@ -41,6 +41,7 @@ fn wait_event(cluster: &Cluster, node: usize, name: &str) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn learner_with_dns_name_serves_clients_moves_and_changes_role() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::start(1);

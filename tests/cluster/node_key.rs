@@ -151,6 +151,7 @@ fn sealed_node_needs_passphrase_and_leaks_no_keys() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn init_and_join_can_seal_key_file() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::empty();

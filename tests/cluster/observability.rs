@@ -11,6 +11,7 @@ use crate::support::account::random_bytes;
 use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, process, shared_cluster};
 
 #[test]
+#[ignore = "full: slow"]
 fn metrics_match_client_activity() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -55,6 +55,7 @@ fn unknown_outcome_is_not_reported_as_failure() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn resumed_former_leader_serves_no_stale_reads() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);

@@ -299,6 +299,7 @@ fn data_directory_is_private() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn events_have_unique_ids_and_full_context() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -257,6 +257,7 @@ fn service_supports_per_node_overrides() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn status_reports_missing_storage_root() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -166,6 +166,7 @@ fn hostile_names_are_inert_in_pages_and_exports() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn searches_do_not_fill_the_list() {
     let cluster = shared_cluster();
     let auditor = Client::sign_in(&cluster, "auditor");

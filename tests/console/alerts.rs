@@ -36,6 +36,7 @@ fn create_route(cluster: &Cluster) -> Account {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn overview_explains_a_failed_file_and_retries_it() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -76,6 +76,7 @@ fn request_on_one_node_is_approved_on_another() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn page_that_asks_for_a_reason_has_no_secret_of_the_form() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -62,6 +62,7 @@ fn add_openpgp_to_a_transfer() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn changing_steps_keeps_secrets_and_other_fields() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -21,6 +21,7 @@ fn review_and_confirm(client: &Client, path: &str, fields: &[(&str, &str)]) -> S
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn partners_are_imported_and_changed_together() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -136,6 +136,7 @@ fn certificate_is_renewed_and_requested() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn concurrent_edit_is_shown_and_not_overwritten() {
     let cluster = shared_cluster();
     let client = Client::sign_in(&cluster, "operator");

@@ -109,6 +109,7 @@ fn dry_run_marks_every_way_to_widen_access() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn irreversible_step_needs_the_name_and_a_backup_and_has_no_undo() {
     let _guard = concurrent_guard();
     let cluster = start();

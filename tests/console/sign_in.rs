@@ -170,6 +170,7 @@ fn link_works_once_and_session_outlasts_its_node_and_the_quorum() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn setup_asks_for_a_password_and_a_backup() {
     const SETUP: &str = "/console/setup";
 

@@ -63,6 +63,7 @@ fn route_to_bank(cluster: &Cluster, server: &Sshd, require_release: bool) -> Acc
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn resend_that_is_given_up_leaves_the_first_delivery_and_names_who_decided() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -228,6 +229,7 @@ fn join_token_is_shown_while_it_waits_for_approval() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn forms_and_reviews_use_the_zone_of_the_cluster() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -325,6 +327,7 @@ fn setup_and_wizard_say_what_they_have_done() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn service_does_not_move_to_a_port_that_another_program_has() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

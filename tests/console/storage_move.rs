@@ -4,6 +4,7 @@ use super::*;
 use crate::support::{Account, Cluster, concurrent_guard, eventually, limits};
 
 #[test]
+#[ignore = "full: slow"]
 fn owner_starts_cancels_and_finishes_a_move() {
     const PAGE: &str = "/console/storages/files/move";
 

@@ -131,6 +131,7 @@ fn set_up_a_push_with_an_email_on_failure() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn failed_files_and_dead_letters_are_retried_or_given_up() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

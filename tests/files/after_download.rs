@@ -13,6 +13,7 @@ fn await_removal(file: &std::path::Path, client: &str) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn only_a_complete_download_removes_the_file() {
     let cluster = shared_cluster();
     let mut account = Account::create(&cluster);

@@ -101,6 +101,7 @@ const DOWNLOADS: &[(&str, &str)] = &[
 ];
 
 #[test]
+#[ignore = "full: slow"]
 fn every_protocol_records_arrivals_and_downloads_with_size_and_hash() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

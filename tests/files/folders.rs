@@ -73,6 +73,7 @@ fn listing_memory_does_not_grow_with_folder_size() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn paths_and_links_cannot_escape_account() {
     let shared = shared_cluster();
     let account = Account::create_with_links(&shared);

@@ -19,6 +19,7 @@ fn check_chain_as_documented(folder: &Path) -> process::CommandOutput {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn killed_node_keeps_acknowledged_events_and_reports_gap() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

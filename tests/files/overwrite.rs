@@ -277,6 +277,7 @@ fn killed_desktop_client_leaves_old_file() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn cancelled_scp_leaves_old_file_and_can_only_be_repeated() {
     cancel_scp(&shared_cluster());
 }

@@ -74,6 +74,7 @@ fn renaming_does_not_defeat_a_denial() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn storage_cannot_expose_a_data_directory() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);

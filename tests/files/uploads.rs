@@ -129,6 +129,7 @@ fn interrupted_upload_is_unpublished_and_resumable_on_other_node() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn unclosed_upload_is_reported_and_published_only_on_request() {
     let shared = shared_cluster();
     let logged_out = ["channel-closed", "disconnect-message", "eof"];
@@ -167,6 +168,7 @@ fn unclosed_upload_is_reported_and_published_only_on_request() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn resume_does_not_append_new_data_to_old_file() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
@@ -318,6 +320,7 @@ fn reserve_stops_upload_on_disk_shared_with_data_directory() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn killed_node_publishes_nothing_and_cleans_up_on_restart() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

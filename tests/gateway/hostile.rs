@@ -142,6 +142,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn gateway_reaches_only_published_services_and_earns_no_trust() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

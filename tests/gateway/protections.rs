@@ -11,6 +11,7 @@ use crate::support::cluster::{ADMIN_PORT, SFTP_PORT};
 use crate::support::{Account, Cluster, Login, address, concurrent_guard, eventually, limits, process};
 
 #[test]
+#[ignore = "full: slow"]
 fn reported_addresses_are_limited_and_affect_only_gateways() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

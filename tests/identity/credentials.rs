@@ -70,6 +70,7 @@ fn create(cluster: &Cluster, account: &Account, fields: Value) -> Value {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn temporary_password_is_scoped_and_revocable() {
     let cluster = shared_cluster();
     let mut account = Account::create(&cluster);

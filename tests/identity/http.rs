@@ -23,6 +23,7 @@ objects:
 "#;
 
 #[test]
+#[ignore = "full: slow"]
 fn http_service_decides_logins() {
     let _guard = concurrent_guard();
     let cluster = start_cluster(1, &[]);

@@ -32,6 +32,7 @@ fn apply(cluster: &Cluster, file: &Path) -> CommandOutput {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn imported_accounts_log_in_with_their_old_credentials() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

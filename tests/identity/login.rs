@@ -7,6 +7,7 @@ use crate::support::ldap::{Slapd, put_provider, user_dn};
 use crate::support::{Account, Login, Service, concurrent_guard, eventually, limits, process};
 
 #[test]
+#[ignore = "full: slow"]
 fn outage_is_reported_and_lockout_covers_directory_users() {
     let _guard = concurrent_guard();
     let cluster = start_cluster(1, &["staff"]);

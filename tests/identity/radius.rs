@@ -142,6 +142,7 @@ fn converse(login: &Login, steps: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn users_log_in_with_groups_challenges_and_failover() {
     let _guard = concurrent_guard();
     let cluster = start_cluster(2, &["finance"]);

@@ -76,6 +76,7 @@ fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn refuses_foreign_and_replayed_callbacks_and_does_not_bypass_the_second_factor() {
     /// The address of a reverse proxy that terminates TLS.
     const ORIGIN: &str = "https://files.example.org";

@@ -46,6 +46,7 @@ fn ftp_accepts(cluster: &Cluster, service: &Service<'_>, node: usize, account: &
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn every_protocol_asks_for_the_code() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

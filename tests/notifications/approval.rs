@@ -6,6 +6,7 @@ use super::{Fixture, SMTP_PASSWORD};
 use crate::support::{Administrator, concurrent_guard};
 
 #[test]
+#[ignore = "full: slow"]
 fn approvers_requesters_and_owners_get_mail() {
     let _guard = concurrent_guard();
     let mut fixture = Fixture::start();

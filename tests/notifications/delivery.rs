@@ -82,6 +82,7 @@ fn expect(target: &mut BackgroundClient, path: &str) -> Value {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn events_wait_for_the_target_and_rejected_ones_can_be_retried() {
     let _guard = concurrent_guard();
     let fixture = Fixture::start(1);

@@ -6,6 +6,7 @@ use super::{Fixture, HOSTILE_NAME, SMTP_PASSWORD};
 use crate::support::concurrent_guard;
 
 #[test]
+#[ignore = "full: slow"]
 fn sends_events_as_configured() {
     let _guard = concurrent_guard();
     let mut fixture = Fixture::start();

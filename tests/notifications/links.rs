@@ -16,6 +16,7 @@ fn token_in(text: &str, port: u16) -> String {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn links_are_mailed_and_work_once_in_the_cluster() {
     let _guard = concurrent_guard();
     let mut fixture = Fixture::start();

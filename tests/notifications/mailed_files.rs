@@ -7,6 +7,7 @@ use crate::support::{Service, concurrent_guard, eventually, limits};
 use crate::web::file_api::curl_response;
 
 #[test]
+#[ignore = "full: slow"]
 fn file_is_attached_or_linked_and_reaches_all_recipients_or_none() {
     let _guard = concurrent_guard();
     let mut fixture = Fixture::start();

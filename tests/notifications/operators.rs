@@ -8,6 +8,7 @@ use super::reports::start;
 use crate::support::concurrent_guard;
 
 #[test]
+#[ignore = "full: slow"]
 fn operators_and_contacts_hear_of_a_late_file() {
     let _guard = concurrent_guard();
     let mut fixture = start();

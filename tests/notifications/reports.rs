@@ -160,6 +160,7 @@ fn mail_to_the_sender_has_its_own_name_for_the_file() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn reports_are_shown_and_delivered_on_schedule() {
     let _guard = concurrent_guard();
     let mut fixture = start();

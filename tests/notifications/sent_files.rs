@@ -82,6 +82,7 @@ impl Sender {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn sent_files_show_what_became_of_each_link() {
     let _guard = concurrent_guard();
     let mut sender = Sender::start();
@@ -127,6 +128,7 @@ fn sent_files_show_what_became_of_each_link() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn page_and_mail_say_what_a_new_password_has_revoked() {
     let _guard = concurrent_guard();
     let mut sender = Sender::start();

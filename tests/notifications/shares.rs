@@ -8,6 +8,7 @@ use crate::support::{Service, concurrent_guard, eventually, limits};
 use crate::web::file_api::curl_response;
 
 #[test]
+#[ignore = "full: slow"]
 fn sender_is_told_of_each_first_download() {
     let _guard = concurrent_guard();
     let mut fixture = start();

@@ -203,6 +203,7 @@ fn legal_hold_prevents_an_erasure_a_move_and_a_deletion() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn pulled_file_is_kept_and_is_not_fetched_again_after_an_undo() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -300,6 +301,7 @@ fn file_whose_program_stalls_on_our_server_is_reported_and_sent_whole() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn collected_file_of_a_program_stays_one_file_when_it_is_moved_and_its_erasure_names_every_download() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
@@ -392,6 +394,7 @@ fn start_held_resend(cluster: &Cluster) -> (String, PathBuf) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn waiting_resend_outlasts_a_new_version_of_its_archived_copy() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);
@@ -406,6 +409,7 @@ fn waiting_resend_outlasts_a_new_version_of_its_archived_copy() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn resend_whose_archived_copy_is_gone_raises_an_alert() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);

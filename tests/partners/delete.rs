@@ -72,6 +72,7 @@ fn assert_files_follow_the_partner(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn files_follow_a_deleted_partner() {
     let _guard = concurrent_guard();
     assert_files_follow_the_partner(&Cluster::start(1));

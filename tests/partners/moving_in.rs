@@ -358,6 +358,7 @@ fn server_is_taken_over_partner_by_partner_while_scripts_run() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn partner_whose_transfers_were_deleted_is_connected_again() {
     let _guard = concurrent_guard();
     let cluster = start_with(&["acme"]);

@@ -310,6 +310,7 @@ fn move_to_garage_and_back_survives_the_loss_of_its_node() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn copies_that_are_damaged_or_outdated_are_made_again() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

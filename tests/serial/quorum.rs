@@ -297,6 +297,7 @@ fn await_sftp_port(node: &Node, is_open: bool) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn node_that_starts_cut_off_learns_of_a_revocation_from_the_storage() {
     let _exclusive = exclusive_guard();
     let cluster = Cluster::start(3);

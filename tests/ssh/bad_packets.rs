@@ -18,6 +18,7 @@ fn bad_packet_gets_error_or_closes_only_its_channel() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn opens_beyond_handle_limit_get_error_response() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

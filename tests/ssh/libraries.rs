@@ -106,6 +106,7 @@ fn account_with_key(cluster: &Cluster, kind: &str) -> Account {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn default_service_accepts_every_library() {
     let shared = shared_cluster();
     let login = Login::new(&shared, &account_with_key(&shared, "ecdsa"), 1);

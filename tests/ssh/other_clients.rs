@@ -296,6 +296,7 @@ fn filezilla_transfers_files_over_sftp() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn winscp_requests_work_and_uploads_resume_on_other_node() {
     let shared = shared_cluster();
     for node in 0..shared.nodes.len() {

@@ -163,6 +163,7 @@ fn large_file_replaces_existing_and_round_trips() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn globs_expand_and_errors_do_not_abort_copy() {
     let shared = shared_cluster();
     let account = Account::create(&shared);

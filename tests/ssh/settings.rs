@@ -281,6 +281,7 @@ fn algorithm_lists_apply_to_new_connections_on_every_node() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn host_key_algorithms_do_not_restrict_user_keys() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);

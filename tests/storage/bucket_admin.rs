@@ -9,6 +9,7 @@ use crate::support::account::random_bytes;
 use crate::support::{Cluster, Login, bucket, concurrent_guard, eventually, limits};
 
 #[test]
+#[ignore = "full: slow"]
 fn bucket_is_probed_survives_key_rotation_and_receives_backups() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::Minio).bucket();

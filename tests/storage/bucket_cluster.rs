@@ -42,6 +42,7 @@ fn status_without_a_quorum_reports_that_garage_has_failed() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn cluster_coordinates_a_store_and_fails_over_between_endpoints() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::coordinated()).bucket();

@@ -419,6 +419,7 @@ fn earlier_backups_are_retained_and_serve_no_ciphertext() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn keys_outlast_accidents_and_recover_files() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

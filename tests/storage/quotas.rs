@@ -159,6 +159,7 @@ fn three_nodes_share_a_quota_with_and_without_a_quorum() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn folders_cannot_be_created_without_end() {
     let cluster = crate::support::shared_cluster();
     let mut account = Account::new(&cluster);

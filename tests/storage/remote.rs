@@ -79,6 +79,7 @@ fn assert_clients_work(site: &Site, home: &Path) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn home_on_openssh_serves_every_protocol_and_recovers() {
     let _guard = concurrent_guard();
     let server = Sshd::start();

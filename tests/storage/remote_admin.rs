@@ -13,6 +13,7 @@ fn assert_contains(text: &str, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn storage_test_leads_from_a_new_storage_to_a_working_login() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -174,6 +174,7 @@ fn assert_contains(text: &str, part: &str) {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn clamd_scans_every_way_into_a_folder() {
     let _guard = concurrent_guard();
     let clamd = Server::clamd("");

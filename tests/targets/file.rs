@@ -15,6 +15,7 @@ rows = sqlite3.connect('file:%s?mode=ro' % sys.argv[1], uri=True).execute('SELEC
 print(json.dumps([json.loads(record) for record, in rows]))";
 
 #[test]
+#[ignore = "full: slow"]
 fn events_reach_files_and_sqlite_while_nobody_reads_standard_output() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

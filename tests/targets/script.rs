@@ -67,6 +67,7 @@ fn script_changes_no_metadata_and_ordinary_tools_work() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn script_runs_in_sandbox_only_where_enabled() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

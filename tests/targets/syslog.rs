@@ -22,6 +22,7 @@ ruleset(name="remote") { action(type="omfile" dynaFile="file" template="line") }
 "#;
 
 #[test]
+#[ignore = "full: slow"]
 fn rsyslog_receives_every_event_over_each_transport_and_after_a_restart() {
     let cluster = shared_cluster();
     let folder = temp_dir();

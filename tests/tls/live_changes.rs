@@ -52,6 +52,7 @@ pub fn addresses(cluster: &Cluster, service: &Service<'_>) -> Vec<SocketAddr> {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn revoked_certificate_cannot_connect_or_resume_on_any_node() {
     let shared = shared_cluster();
     renew(&shared, 0, "revoking");
@@ -321,6 +322,7 @@ fn curl_cert_args(client_cert: &ClientCertificate, folder: &Path) -> Vec<String>
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn cookie_is_bound_to_client_certificate() {
     let shared = shared_cluster();
     let cluster = &*shared;

@@ -344,6 +344,7 @@ fn acme_keeps_backoff_and_account_after_losing_the_lease_holder() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn self_signed_certificate_renews_with_the_same_key() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -135,6 +135,7 @@ fn files_are_exchanged_with_gnupg() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn scripts_and_scanner_read_the_file() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);

@@ -66,6 +66,7 @@ fn file_is_resent_from_the_default_archive() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn file_keeps_its_id_across_nodes_and_is_resent_from_the_archive() {
     let cluster = shared_cluster();
     let mut transfer = Fixture::new(&cluster);
@@ -155,6 +156,7 @@ fn resend_of_a_held_file_goes_only_where_it_is_missing() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn files_are_followed_into_an_archive_and_out_of_it() {
     let cluster = shared_cluster();
     let mut zip = Fixture::new(&cluster);

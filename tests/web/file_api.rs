@@ -86,6 +86,7 @@ fn curl_transfers_and_resumes_over_http1_and_http2() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn folder_archive_extracts_with_unzip_and_python() {
     let shared = shared_cluster();
     let cluster = &*shared;

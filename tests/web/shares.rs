@@ -453,6 +453,7 @@ fn upload_request_only_adds_files_within_its_limits() {
 }
 
 #[test]
+#[ignore = "full: slow"]
 fn password_is_required_and_hides_the_name() {
     let shared = shared_cluster();
     let site = Site::new(&shared);

@@ -330,13 +330,23 @@ fn empty_majority_waits_for_an_operator() {
 
 #[test]
 fn no_disk_helps_to_create_two_clusters() {
+    create_clusters_with_faults(400);
+}
+
+#[test]
+#[ignore = "full: simulates for a minute"]
+fn no_disk_helps_to_create_two_clusters_full_tier() {
+    create_clusters_with_faults(3_000);
+}
+
+fn create_clusters_with_faults(seeds: u64) {
     let mut with_cluster = 0;
-    for seed in 0..3_000 {
+    for seed in 0..seeds {
         let mut simulation = Simulation::new(seed, 3);
         simulation.run_with_faults(true);
         simulation.isolate(None);
         simulation.settle();
-        with_cluster += usize::from(!simulation.world.borrow().clusters.is_empty());
+        with_cluster += u64::from(!simulation.world.borrow().clusters.is_empty());
     }
-    assert!(with_cluster > 1_500, "only {with_cluster} runs created a cluster");
+    assert!(with_cluster > seeds / 2, "only {with_cluster} runs created a cluster");
 }

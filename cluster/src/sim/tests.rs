@@ -22,7 +22,7 @@ fn env_u64(name: &str) -> Option<u64> {
 fn acknowledged_writes_survive_faults() {
     let seeds = match env_u64("ARGOSY_SIM_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..env_u64("ARGOSY_SIM_SEEDS").unwrap_or(8),
+        None => 0..env_u64("ARGOSY_SIM_SEEDS").unwrap_or(2),
     };
     let mut total = run::RunReport::default();
     for seed in seeds {

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "full: slow"]
 fn exactly_what_was_signed_is_stored() {
     let _guard = concurrent_guard();
     let cluster = cluster_without_delays();

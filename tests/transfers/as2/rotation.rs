@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "full: slow"]
 fn both_certificates_of_a_rotation_decrypt_and_one_signs() {
     let cluster = shared_cluster();
     let mut exchange = Exchange::new(&cluster);

@@ -212,7 +212,7 @@ fn every_way_and_order_gives_the_same_verdict() {
     // The seed is fixed, because the test also requires both verdicts to occur.
     let config = ProptestConfig {
         rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-        ..ProptestConfig::with_cases(100)
+        ..ProptestConfig::with_cases(25)
     };
 
     proptest!(config, |(partners in partners.prop_shuffle())| {

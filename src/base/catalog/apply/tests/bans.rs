@@ -24,7 +24,8 @@ fn put_max_bans(prefix: &str, automatic: bool) -> Transaction {
 }
 
 #[test]
-fn automatic_bans_do_not_evict_regular_history() {
+#[ignore = "full: fills the history"]
+fn automatic_bans_do_not_evict_regular_history_full_tier() {
     let mut fixture = Fixture::new();
     fixture.apply_as_root(put("alice", account("files")));
     let regular_revision = fixture.revision;

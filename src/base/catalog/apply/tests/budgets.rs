@@ -335,7 +335,8 @@ fn operator_of_the_cluster_leaves_a_reserve_for_owners() {
 }
 
 #[test]
-fn edits_of_operators_displace_no_history_of_owners() {
+#[ignore = "full: fills the history"]
+fn edits_of_operators_displace_no_history_of_owners_full_tier() {
     let mut fixture = small_tenant();
     let spec = Kind::Administrator
         .deserialize_spec(&json!({"role": "operator"}))

@@ -17,7 +17,8 @@ fn put_partners(authority: &Authority) -> Transaction {
 }
 
 #[test]
-fn crl_refreshes_neither_accumulate_nor_evict_history() {
+#[ignore = "full: fills the history"]
+fn crl_refreshes_neither_accumulate_nor_evict_history_full_tier() {
     let one = issuer("One");
     let other = issuer("Other");
     let crls = [1, 2].map(|number| crl_revoking(&one, number, &[7]));

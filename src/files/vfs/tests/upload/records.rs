@@ -300,12 +300,22 @@ async fn content_is_published_where_another_program_has_moved_its_folder() {
     assert_eq!(inbox.fixture.read_file("new/a").unwrap(), b"order");
 }
 
-/// Two nodes run random requests at the same time, while one of them loses and regains its quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_acknowledged_file_is_published_once_unless_its_removal_was_acknowledged() {
+    check_random_requests(10).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full: takes a minute"]
+async fn every_acknowledged_file_is_published_once_full_tier() {
+    check_random_requests(40).await;
+}
+
+/// Two nodes run random requests at the same time, while one of them loses and regains its quorum.
+async fn check_random_requests(seeds: u64) {
     const NAMES: [&str; 4] = ["/a", "/b", "/0.tmp", "/1.tmp"];
 
-    for seed in 0..40 {
+    for seed in 0..seeds {
         let inbox = browsable_inbox();
         let users = [inbox.alice.clone(), inbox.other_node("alice")];
         let random = |key: &str, count: usize| short_hash(format!("{seed}/{key}").as_bytes()) as usize % count;
